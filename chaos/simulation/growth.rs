@@ -10,7 +10,7 @@ use clap::Args;
 use futures_util::future::try_join;
 use rivermark_checkers::keyspace::PipelineOrder;
 use rivermark_cluster::{Command, GoalChange};
-use rivermark_control::health::status::ClusterStatus;
+use rivermark_inspect::status::ClusterStatus;
 use rivermark_raft::AdminClient;
 use rivermark_tests::Reply;
 use tokio::time::{Instant, sleep};

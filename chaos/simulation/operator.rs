@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rivermark_cluster::{Command, GoalChange, Topology};
-use rivermark_control::health::status::ClusterStatus;
+use rivermark_inspect::status::ClusterStatus;
 use rivermark_raft::AdminClient;
 use rivermark_types::NodeId;
 

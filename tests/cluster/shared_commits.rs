@@ -19,6 +19,10 @@ fn reset(connection: &mut Connection) {
     pipeline(connection, &lines("FLUSHALL; XGROUP CREATE jobs g 0 MKSTREAM", 1));
     pipeline(connection, &lines("XADD jobs # f v", 1100));
     run(connection, "XREADGROUP GROUP g c COUNT 30 STREAMS jobs >");
+    run(connection, "XGROUP CREATE retries g 0 MKSTREAM");
+    run(connection, "XGROUP SETPOLICY retries g ACKWAIT 1h");
+    pipeline(connection, &lines("XADD retries # f v", 20));
+    run(connection, "XREADGROUP GROUP g c STREAMS retries >");
 }
 
 #[test]
@@ -35,6 +39,12 @@ fn a_mixed_pipeline_takes_one_commit() {
         ("XADD s # f v; XACK jobs g #", 30, 1),
         ("MULTI; XADD s # f v; EXEC; XLEN s; XACK jobs g #", 30, 1),
         ("XADD s MAXLEN ~ 9 # f v; XACK jobs g #; XREADGROUP GROUP g c COUNT 2 BLOCK 0 STREAMS jobs >", 1, 1),
+        (
+            "XNACK retries g FAIL IDS 1 # DELAY 1h; XNACK retries g FAIL IDS 1 1# REASON busy; XACK jobs g #",
+            9,
+            1,
+        ),
+        ("MULTI; XNACK retries g FAIL IDS 1 # DELAY 1h; EXEC", 9, 1),
         ("XADD s # f v; XREAD BLOCK 0 STREAMS s 0", 1, 1),
         // The read takes two slices.
         ("XADD s # f v; XACK jobs g #; XREADGROUP GROUP g c BLOCK 0 STREAMS jobs >", 1, 2),

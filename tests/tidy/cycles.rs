@@ -18,9 +18,8 @@ const CYCLES: &[(&str, &[usize])] = &[
     ("raft-log", &[2]),
     // The directory creates a writer, which adds its snapshot to the directory.
     ("store", &[2]),
-    // A transaction tries its commands on a copy of the machine, so the file of a new command joins the first cycle.
     // A group and its selector consult each other.
-    ("stream", &[45, 2]),
+    ("stream", &[2]),
     // A replica's history holds the state of the tasks that work on it.
     ("tiering", &[6]),
     // A score may be written as a time, and a time stands for a range of scores.

@@ -24,8 +24,9 @@ const MAP: &[(&str, &[&str])] = &[
     ("router", &["types", "commands", "cluster"]),
     ("protocol", &["types", "commands"]),
     ("acl", &["types", "commands", "cluster", "protocol"]),
+    ("request", &["types", "commands", "protocol", "acl", "stream"]),
     ("lua", &["types", "commands", "protocol"]),
-    ("script", &["types", "commands", "protocol", "acl", "cluster", "lua", "stream"]),
+    ("script", &["types", "commands", "protocol", "acl", "request", "cluster", "lua", "stream"]),
     ("wire", &[]),
     ("mux", &["types"]),
     ("raft-log", &["types", "fs"]),
@@ -48,7 +49,7 @@ const MAP: &[(&str, &[&str])] = &[
         &[
             "types", "fs", "audit", "dial", "commands", "stream", "cluster", "router", "acl", "protocol",
             "wire", "raft-log", "store", "raft", "shards", "config", "server", "backup", "inspect",
-            "console", "output",
+            "console", "output", "request",
         ],
     ),
     (
@@ -79,8 +80,7 @@ const MAP: &[(&str, &[&str])] = &[
         "server",
         &[
             "types", "fs", "audit", "dial", "input", "commands", "stream", "cluster", "router", "acl",
-            "protocol", "mux", "wire", "raft", "shards", "config", "inspect", "console", "lua", "rdb",
-            "script",
+            "protocol", "mux", "wire", "raft", "shards", "config", "inspect", "lua", "rdb", "request",
         ],
     ),
     ("output", &[]),
@@ -93,7 +93,7 @@ const MAP: &[(&str, &[&str])] = &[
         ],
     ),
     ("import", &["output", "commands", "dial", "input", "inspect", "protocol", "rdb", "types"]),
-    ("inspect", &["types", "commands", "stream", "input", "output"]),
+    ("inspect", &["types", "commands", "stream", "cluster", "wire", "input", "output"]),
     ("console", &["types", "wire", "inspect", "output"]),
     ("resp", &[]),
     ("oracle", &["types"]),
@@ -118,6 +118,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("protocol", &["bytes", "itoa", "sha1", "thiserror"]),
     ("acl", &["bytes", "sha2", "subtle", "thiserror"]),
     ("lua", &["bytes", "memchr", "mlua", "mlua-sys", "rmp", "rmpv", "stacker"]),
+    ("request", &["bytes"]),
     ("script", &["bytes"]),
 ];
 

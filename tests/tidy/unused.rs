@@ -19,8 +19,8 @@ const FOR_TESTS: &[&str] = &[
 const EXCUSED: &[(&str, &str)] =
     &[("wanted_bytes", "the decoder's memory cannot be seen from outside otherwise")];
 
-/// Variants that only earlier releases make: 0.4.0 sends the first, and old logs hold the second.
-const FROM_EARLIER_RELEASES: &[&str] = &["TryTrim", "RemoveNode"];
+/// Variants that only the logs of earlier releases hold.
+const FROM_EARLIER_RELEASES: &[&str] = &["RemoveNode"];
 
 /// Enums whose variants are stored or sent, and the files that only translate them.
 const ENUMS: &[(&str, &str)] = &[

@@ -6,8 +6,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use rivermark_checkers::availability::{Availability, StatusSample};
 use rivermark_cluster::Topology;
-use rivermark_control::health::Health;
-use rivermark_control::health::status::ClusterStatus;
+use rivermark_inspect::status::{ClusterStatus, Health};
 use tokio::time::sleep;
 
 use crate::clients::connect;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rand::RngExt;
-use rivermark_control::health::status::ClusterStatus;
 use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
+use rivermark_inspect::status::ClusterStatus;
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 
 use super::client::{cut_off_the_usual_clients, lost_writes, remove_lost_writes, retry, run_client};

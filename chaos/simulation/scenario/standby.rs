@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use rivermark_control::health::status::ClusterStatus;
+use rivermark_inspect::status::ClusterStatus;
 use rivermark_tests::Reply;
 use tokio::time::sleep;
 

@@ -33,6 +33,7 @@ fn raise_without_one_node(old: &Path) {
     });
     assert_eq!(cluster.status(0)["cluster_version"], PREVIOUS);
     let mut connection = cluster.connect(0);
+    assert_shards_have_version_10(&mut connection);
     ok(&mut connection, "XGROUP SETPOLICY jobs g ACKWAIT 100 MAXDELIVER 1 DEADLETTER dead");
     cluster.wait_until("both pending entries are dead letters", |_| {
         ok(&mut connection, "XLEN dead") == Reply::Integer(2)
@@ -53,6 +54,18 @@ fn raise_without_one_node(old: &Path) {
     kept.verify(&cluster, 2);
     cluster.assert_replicas_agree();
     crate::cluster::moves::assert_commands_wait_for_a_stream(&cluster);
+}
+
+/// Only from that version on does a full stream refuse a whole transaction. The tags are those of three shards.
+fn assert_shards_have_version_10(connection: &mut Connection) {
+    for tag in ["a", "b", "c"] {
+        ok(connection, &format!("XGROUP CREATE {{{tag}}}full g 0 MKSTREAM"));
+        ok(connection, &format!("XCFGSET {{{tag}}}full FULL-ERROR 1"));
+        let add = format!("XADD {{{tag}}}full MAXLEN 1 * f v");
+        let reply = exec(connection, &[add.clone(), add]);
+        assert!(is_error(&reply, "FULL"), "{tag}: {reply:?}");
+        ok(connection, &format!("DEL {{{tag}}}full"));
+    }
 }
 
 #[test]

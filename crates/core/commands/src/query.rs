@@ -13,7 +13,7 @@ use bytes::Bytes;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, Stamp, StreamKey};
 
 use crate::codec::wire_enum;
-use crate::command::{FirstEntry, MemoryCheck, MessageId, QueueTable, XTrim};
+use crate::command::{FirstEntry, MemoryCheck, MessageId, QueueTable};
 use crate::value::Combination;
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
@@ -60,8 +60,6 @@ pub enum Query {
     GroupsExist(GroupsExist),
     /// Like [`Self::GroupsExist`], for an XREADGROUP with NOACK.
     GroupsAllowNoAck(GroupsExist),
-    /// Routers of 0.4.0 ask whether an XTRIM would change anything. The outcome is always `Nil`, so that they propose it.
-    TryTrim(XTrim),
     /// GET, HGET and all others that read one value.
     Value(Box<ValueQuery>),
     /// MGET.
@@ -155,7 +153,7 @@ wire_enum! {
         12 => XRangeDelayed(arguments),
         13 => XInfoPolicy(key, group),
         14 => XInfoAccount(key, group),
-        15 => TryTrim(arguments),
+        // 15 is reserved.
         16 => GroupsAllowNoAck(arguments),
         20 => XInfoExport(key, table, start),
         21 => Value(query),

@@ -216,7 +216,14 @@ impl Sandbox {
     }
 }
 
-/// `operation` has one of the numbers at the top of `sandbox.lua`.
+// What a script asks its host for. `sandbox.lua` has the same numbers.
+const CHECK_PERMISSION: u8 = 1;
+const CALL_WITH_RESP2: u8 = 2;
+const CALL_WITH_RESP3: u8 = 3;
+/// The level of the message is added to this.
+const LOG: u8 = 4;
+
+/// Serves `redis.call`, `redis.acl_check_cmd` and `redis.log`.
 fn ask_host(
     lua: &Lua,
     host: &mut dyn Host,
@@ -250,15 +257,17 @@ fn ask_host(
         );
     }
     match operation {
-        1 => Ok(host.is_allowed(&Request::from_arguments(texts)).map_or(Value::Nil, Value::Boolean)),
-        2 | 3 => {
-            let protocol = if operation == 2 { Protocol::Resp2 } else { Protocol::Resp3 };
+        CHECK_PERMISSION => {
+            Ok(host.is_allowed(&Request::from_arguments(texts)).map_or(Value::Nil, Value::Boolean))
+        }
+        CALL_WITH_RESP2 | CALL_WITH_RESP3 => {
+            let protocol = if operation == CALL_WITH_RESP2 { Protocol::Resp2 } else { Protocol::Resp3 };
             reply.clear();
             host.call(&Request::from_arguments(texts), protocol, reply).map_err(|Aborted| watchdog.stop())?;
             to_lua(lua, &mut &reply[..])
         }
         _ => {
-            host.log(operation - 4, &texts.join(&b' '));
+            host.log(operation - LOG, &texts.join(&b' '));
             Ok(Value::Nil)
         }
     }

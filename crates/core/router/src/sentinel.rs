@@ -5,7 +5,7 @@
 //! leadership before it stops.
 
 use rivermark_cluster::{Shard, Topology};
-use rivermark_types::{NodeId, ShardId, versions};
+use rivermark_types::{NodeId, ShardId};
 
 use crate::cluster_view::{Endpoint, endpoint};
 use crate::observation::Observation;
@@ -44,12 +44,11 @@ pub fn master(
     find(leader.or(previous)).filter(is_up).or_else(|| sentinels(topology, transport).find(is_up))
 }
 
-/// The only stream shard, whose leader forwards no command, or else the metadata shard. Nodes of 0.4.0 always go by the latter, and
-/// all nodes must agree.
+/// The only stream shard, whose leader forwards no command, or else the metadata shard.
 fn shard_of_master(topology: &Topology) -> Option<&Shard> {
     let mut owners = topology.slot_owners();
     match (owners.next(), owners.next()) {
-        (Some(only), None) if topology.version() >= versions::SINGLE_SHARD => Some(only),
+        (Some(only), None) => Some(only),
         _ => topology.shard(ShardId::METADATA),
     }
 }
@@ -64,7 +63,7 @@ mod tests {
 
     #[test]
     fn the_master_is_the_metadata_leader_or_else_a_node_that_is_up() {
-        let topology = cluster(3, 1);
+        let topology = cluster(3, 2);
         for (case, leaders, unreachable, previous, expected) in [
             ("the leader", &[(0, 2), (1, 3)][..], &[][..], Some(1), Some(2)),
             ("an election while the master is up", &[], &[], Some(2), Some(2)),
@@ -91,7 +90,7 @@ mod tests {
 
     #[test]
     fn tls_clients_get_a_tls_port() {
-        let topology = cluster_with_tls_at(3, 3, 1);
+        let topology = cluster_with_tls_at(3, 3, 2);
         let chosen = master(&topology, &observe(1, &[(0, 1)], &[]), Transport::Tls, None).expect("a master");
         assert_eq!((chosen.host.as_str(), chosen.port), ("10.0.0.3", 6380));
         assert_eq!(sentinels(&topology, Transport::Tls).count(), 1);
@@ -100,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_single_shard_prefers_the_first_node_and_its_leader_is_the_master() {
-        for (shards, version, preferred, expected) in [(1, 10, 1, 3), (1, 9, 2, 2), (2, 10, 2, 2)] {
+        for (shards, version, preferred, expected) in [(1, 10, 1, 3), (1, 9, 2, 3), (2, 10, 2, 2)] {
             let nodes = cluster(3, 1).nodes().values().cloned().collect();
             let bootstrap = Bootstrap { cluster_id: 1, nodes, shards, replication: 3 };
             let mut machine = Machine::new();

@@ -14,11 +14,10 @@ use rivermark_protocol::reply::write_outcome;
 use rivermark_protocol::{
     CommandSpec, Frame, Parsed, Protocol, RedisVersion, ReplyError, ReplyWriter, Request,
 };
+use rivermark_request::{Authorised, Caller, Prepared};
 use rivermark_stream::scripts::{Abort, ScriptShard};
 use rivermark_types::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, KeyPosition, Random, StreamKey};
-
-use crate::restore::convert_restore_payload;
 
 /// Calls and lines of the log are reported until they take this much, because they enter the shard's log.
 const TRACED_BYTES_MAX: usize = 256 * 1024;
@@ -60,15 +59,15 @@ impl Host for Calls<'_, '_, '_> {
             return Err(Aborted);
         }
         let writer = &mut ReplyWriter::new(out, protocol);
-        let spec = match self.admit(request) {
-            Ok(spec) => spec,
+        let (spec, authorised) = match self.admit(request) {
+            Ok(admitted) => admitted,
             Err(error) => {
                 writer.error(&error);
                 return Ok(());
             }
         };
         let began = (self.clock)();
-        match self.execute(spec, request, writer) {
+        match self.execute(authorised, writer) {
             Ok(()) => {}
             Err(Failure::Reply(error)) => writer.error(&error),
             Err(Failure::Abort(abort)) => {
@@ -89,7 +88,7 @@ impl Host for Calls<'_, '_, '_> {
     }
 
     fn is_allowed(&mut self, request: &Request) -> Option<bool> {
-        Some(self.denial(resolve(request).ok()?, request).is_none())
+        Some(self.caller().authorise(resolve(request).ok()?, request).is_ok())
     }
 
     fn log(&mut self, level: u8, message: &[u8]) {
@@ -127,7 +126,13 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         self.abort.map_or(Ok(self.report), Err)
     }
 
-    fn admit(&mut self, request: &Request) -> Result<&'static CommandSpec, ReplyError> {
+    fn admit<'r>(
+        &mut self,
+        request: &'r Request,
+    ) -> Result<(&'static CommandSpec, Authorised<'r>), ReplyError>
+    where
+        'a: 'r,
+    {
         let spec = match resolve(request) {
             Ok(spec) => spec,
             Err(ReplyError::WrongArity(_)) => return Err(ReplyError::WrongArityInScript),
@@ -145,20 +150,30 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         let is_wait = matches!(spec.name, "wait" | "waitaof");
         let error = if spec.flags.contains(CommandFlags::NOSCRIPT) && !is_wait {
             ReplyError::NotAllowedInScript
-        } else if let Some(denial) = self.denial(spec, request) {
-            self.trace(spec, request, None, true);
-            self.forbidden(denial, spec)
-        } else if self.call.is_read_only && (spec.is_write() || spec.channels_of(request).is_some()) {
-            ReplyError::WriteInReadOnlyScript
         } else {
-            return Ok(spec);
+            match self.caller().authorise(spec, request) {
+                Err(denial) => {
+                    self.trace(spec, request, None, true);
+                    self.forbidden(denial, spec)
+                }
+                Ok(_)
+                    if self.call.is_read_only && (spec.is_write() || spec.channels_of(request).is_some()) =>
+                {
+                    ReplyError::WriteInReadOnlyScript
+                }
+                Ok(authorised) => return Ok((spec, authorised)),
+            }
         };
         self.count_of(spec.name).rejected += 1;
         Err(error)
     }
 
-    fn denial(&self, spec: &CommandSpec, request: &Request) -> Option<Denial> {
-        self.permissions?.check(spec, request, self.database).err()
+    fn caller(&self) -> Caller<'a> {
+        Caller {
+            permissions: self.permissions,
+            database: self.database,
+            cluster_version: self.shard.version(),
+        }
     }
 
     fn forbidden(&self, denial: Denial, spec: &CommandSpec) -> ReplyError {
@@ -167,15 +182,10 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         ReplyError::ForbiddenInScript(reason.trim_start_matches("NOPERM ").to_owned().into())
     }
 
-    fn execute(
-        &mut self,
-        spec: &CommandSpec,
-        request: &Request,
-        writer: &mut ReplyWriter<'_>,
-    ) -> Result<(), Failure> {
-        let mut parsed = spec.parse(request, self.database)?;
-        if let Some(seed) = parsed.seed_mut() {
-            *seed = self.random.number();
+    fn execute(&mut self, authorised: Authorised<'_>, writer: &mut ReplyWriter<'_>) -> Result<(), Failure> {
+        let Prepared { parsed, is_restricted_copy } = authorised.prepare(|| self.random.number())?;
+        if is_restricted_copy {
+            self.refuse_copy_of_stream(&parsed)?;
         }
         let outcome = match parsed.into_step() {
             Ok(step) => self.apply(step)?,
@@ -190,22 +200,14 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         Ok(())
     }
 
-    fn apply(&mut self, mut step: Step) -> Result<Outcome, Failure> {
-        if let Step::Query(Query::Value(query)) = &mut step {
-            query.read.scan_from_newest();
-        }
-        if let Step::Command(command) = &mut step {
-            convert_restore_payload(command, self.permissions)?;
-            self.check_copy(command)?;
-        }
+    fn apply(&mut self, step: Step) -> Result<Outcome, Failure> {
         self.note_keys(step.keys());
         self.shard.execute(self.call, step).map_err(Failure::Abort)
     }
 
     /// The copy of a stream may have a DEADLETTER that the user cannot write.
-    fn check_copy(&mut self, command: &Command) -> Result<(), Failure> {
-        if let Command::Copy(copy) = command
-            && self.permissions.is_some_and(|it| !it.may_add_to_every_stream())
+    fn refuse_copy_of_stream(&mut self, parsed: &Parsed) -> Result<(), Failure> {
+        if let Parsed::Command(Command::Copy(copy)) = parsed
             && self.apply(Step::Query(Query::KeyType(copy.from.clone())))?
                 == Outcome::KeyType(KeyType::Stream)
         {

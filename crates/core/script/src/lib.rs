@@ -1,10 +1,9 @@
 //! Runs the scripts of a batch at a shard's leader. Start reading at [`Runner`].
 //!
 //! `rivermark_stream::scripts` applies the batch to a clone of the machine, and `rivermark_lua` interprets. This crate joins the
-//! two: it parses the calls of a script, checks their permissions and encodes their replies, as a connection would.
+//! two: it takes each call of a script through `rivermark_request`, as a connection would, and encodes its reply.
 
 mod calls;
-mod restore;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -23,7 +22,6 @@ use rivermark_stream::Machine;
 use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard};
 
 use crate::calls::Calls;
-pub use crate::restore::convert_restore_payload;
 
 /// After this time no further script of a batch begins, so that the others get their replies.
 const BATCH_TIME_TARGET: Duration = Duration::from_millis(100);

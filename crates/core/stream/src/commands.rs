@@ -48,12 +48,12 @@ use crate::migration::MigrationState;
 use crate::needs::access::Accesses;
 use crate::outbox::CrossShardState;
 use crate::outbox::sharing::Sharing;
-use crate::queries::{QuerySource, View};
 use crate::queues::QueueState;
 use crate::sizes::steps_of_bytes;
 use crate::stream::blob::BlobContext;
 use crate::stream::jobs::CopyLimits;
 use crate::version::Version;
+use crate::view::{QuerySource, View};
 
 /// The state that a transition may change, and the current stamp.
 pub(crate) struct Change<'a> {
@@ -99,6 +99,32 @@ impl Change<'_> {
             now: self.stamp,
             source: QuerySource::Transaction { version: self.version() },
         }
+    }
+
+    /// Lets `act` change a copy of some keys, in a shard that has nothing in transit. Everything that it does is discarded.
+    pub fn on_copy<T>(&self, mut keyspace: Keyspace, act: impl FnOnce(&mut Change<'_>) -> T) -> T {
+        let mut version = *self.version;
+        let mut settings = *self.settings;
+        act(&mut Change {
+            keyspace: &mut keyspace,
+            cross_shard: &mut CrossShardState::default(),
+            queues: &mut self.queues.clone(),
+            bounds: &mut self.bounds.clone(),
+            migration: &mut MigrationState::default(),
+            sharing: &mut Sharing::default(),
+            version: &mut version,
+            settings: &mut settings,
+            effects: &mut Effects::default(),
+            tally: &mut Tally::default(),
+            context: &self.context.clone(),
+            stamp: self.stamp,
+            time_epoch: &mut 0,
+            trim_budget: TrimBudget::FULL,
+            is_admitted: false,
+            is_import: false,
+            forgotten: Vec::new(),
+            forgets_sessions: false,
+        })
     }
 
     /// Must be called whenever two streams may come to have the same blocks.
@@ -319,11 +345,6 @@ table! {
             xreadgroup::apply_slice(change, read, *progress), cost::of_group_read(view, read, SLICE_ENTRIES),
             accesses.group_read(read, SLICE_ENTRIES);
     }
-}
-
-/// An integer outcome, saturating at `i64::MAX`.
-pub(crate) fn integer(count: u64) -> Outcome {
-    Outcome::Integer(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
 /// The outcome of a slice that removes, unless it is the last one.

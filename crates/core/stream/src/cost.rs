@@ -14,7 +14,6 @@ use rivermark_commands::policy::Notations;
 use rivermark_types::limits::{LIGHT_STEPS_MAX, SLICE_ENTRIES, TIMER_STEPS_PER_BATCH};
 use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
-use crate::queries::View;
 use crate::queues::Due;
 use crate::sizes::STEP_BYTES;
 use crate::sizes::steps_of_bytes;
@@ -23,6 +22,7 @@ use crate::stream::entries::Span;
 use crate::stream::group::Group;
 use crate::stream::group_policy::selection::{Selector, Verdict};
 use crate::stream::trim::{lowest_cursor, removed_max};
+use crate::view::View;
 
 /// A count up to this is used as the estimate, without looking at the stream.
 const SMALL_COUNT_MAX: u64 = 128;

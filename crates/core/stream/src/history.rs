@@ -9,7 +9,7 @@ use crate::stream::Stream;
 use crate::stream::blob::Blob;
 use crate::stream::block::Block;
 
-/// See [`Machine::locate_around`].
+/// See [`crate::damage::locate_around`].
 pub(crate) fn locate_around_in(
     key: &StreamKey,
     stream: &Stream,

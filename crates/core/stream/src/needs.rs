@@ -5,7 +5,7 @@
 //! that does not work is applied to a fork, which reads as it goes. Like a cost, the result decides no outcome.
 
 pub(crate) mod access;
-mod dry_run;
+pub(crate) mod dry_run;
 pub(crate) mod in_flight;
 mod search;
 
@@ -14,9 +14,8 @@ use rivermark_commands::{Command, PrefetchPlan};
 use self::access::Accesses;
 use self::search::Search;
 use crate::commands::{self, transaction};
-use crate::queries::View;
 use crate::queues::Due;
-use crate::stream::Stream;
+use crate::view::View;
 
 /// The view must have [`rivermark_commands::CachedOnly`] blobs.
 pub(crate) fn of_batch(view: &View<'_>, commands: &[Command], due: Option<&Due>) -> PrefetchPlan {
@@ -51,17 +50,13 @@ pub(crate) fn of_batch_behind(
     let mut search = Search::new(view);
     for (key, access) in accesses.by_key {
         // The keyspace, not the view: a key that has expired may still be there.
-        if let Some(stream) = view.keyspace.get(&key).filter(|stream| is_cold(stream))
+        if let Some(stream) = view.keyspace.get(&key).filter(|stream| stream.is_cold())
             && search.stream(stream, &access).is_err()
         {
             return PrefetchPlan::Unknown;
         }
     }
     PrefetchPlan::Blobs(search.missing.into_iter().collect())
-}
-
-pub(crate) fn is_cold(stream: &Stream) -> bool {
-    stream.entries.blocks.totals().cold_bytes > 0
 }
 
 fn may_meet_cold_stream(view: &View<'_>, commands: &[Command]) -> bool {
@@ -73,5 +68,5 @@ fn may_meet_cold_stream(view: &View<'_>, commands: &[Command]) -> bool {
     }
     // A refused stream returns from the outbox.
     commands.iter().any(|command| matches!(command, Command::Outbox(_)))
-        && view.cross_shard.streams().any(|(_, stream)| is_cold(stream))
+        && view.cross_shard.streams().any(|(_, stream)| stream.is_cold())
 }

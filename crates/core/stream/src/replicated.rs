@@ -1,23 +1,23 @@
 //! Implements [`StateMachine`] for stream shards.
 
-use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use rivermark_commands::Tiered;
-use rivermark_commands::command::{Amend, OutboxCommand, Settings};
+use rivermark_commands::CachedOnly;
+use rivermark_commands::command::Settings;
 use rivermark_commands::{
-    Answer, Applied, ApplyError, Attempt, Batch, BlobLocation, BlobResult, Blobs, Command, DeferredDrop,
-    Footprint, FreshBlob, Image, ImageLookup, InFlight, MachineKind, Part, Pieces, PrefetchPlan, SlotImage,
-    StateMachine, Substitute, Unreadable,
+    Answer, Applied, ApplyError, Attempt, Batch, Blobs, DeferredDrop, Image, MachineKind, Pieces,
+    PrefetchPlan, StateMachine,
 };
-use rivermark_types::limits::SECTION_BLOCKS_MAX;
-use rivermark_types::{BlobId, BlobRef, Roots, Stamp, StreamKey, UnixMillis};
+use rivermark_types::limits::{LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX};
+use rivermark_types::{Stamp, UnixMillis};
 
 use crate::machine::decoded::DecodedBatch;
-use crate::machine::{self, LightAttempt, Machine};
+use crate::machine::{self, Machine};
+use crate::sizes::steps_of_bytes;
 use crate::snapshot::{Snapshot, SnapshotRestore};
 use crate::stream::section::blocks_of;
+use crate::{commands, cost, needs};
 
 /// The machines of shards that hold streams.
 pub const STREAMS: MachineKind = streams_with_sections_of::<SECTION_BLOCKS_MAX>();
@@ -42,15 +42,38 @@ impl StateMachine for Machine {
         Ok(replicated(&batch, self.apply_decoded(&decoded, blobs)?))
     }
 
+    /// Does nothing if the batch would take more than [`LIGHT_STEPS_MAX`] steps, or may need blobs that are not in memory.
     fn apply_if_light(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Attempt, ApplyError> {
         let batch = Batch::decode(payload)?;
-        Ok(match self.attempt(&batch, blobs)? {
-            LightAttempt::Applied(applied, steps) => {
-                Attempt::Applied { applied: replicated(&batch, applied), steps }
+        let decoding = steps_of_bytes(batch.parts.iter().map(|part| part.commands.len()).sum());
+        let Some(left) = LIGHT_STEPS_MAX.checked_sub(decoding) else {
+            return Ok(Attempt::Heavy);
+        };
+        let decoded = DecodedBatch::new(&batch);
+        let cached = CachedOnly(blobs);
+        if let Some((source, id)) = self.missing_for(decoded.with_migration()) {
+            return Err(ApplyError::NeedsImage { source, id });
+        }
+        // Detach and Attach would renumber every block.
+        if decoded.has_migration && !self.version.has_history() {
+            return Ok(Attempt::Heavy);
+        }
+        let commands = &decoded.commands;
+        let view = self.view(self.stamp_of(&decoded), &cached);
+        let expired = self.keyspace.deadlines().take_while(|(deadline, _)| *deadline <= view.now);
+        let due = self.queues.due(&self.keyspace, view.now);
+        let of_timers = due.iter().map(|due| cost::of_timers(&view, due, commands));
+        let expiring = expired.take(self.expired_max(commands)).map(|_| 1);
+        let mut steps = expiring.chain(of_timers).chain(cost::of_each(&view, commands, commands::steps));
+        let Some(left) = steps.try_fold(left, u64::checked_sub) else { return Ok(Attempt::Heavy) };
+        drop(steps);
+        Ok(match needs::of_batch(&view, commands, due.as_ref()) {
+            PrefetchPlan::Blobs(missing) if missing.is_empty() => {
+                let applied = replicated(&batch, self.apply_decoded(&decoded, blobs)?);
+                Attempt::Applied { applied, steps: LIGHT_STEPS_MAX - left }
             }
-            LightAttempt::PrefetchPlan(missing) => Attempt::PrefetchPlan(missing),
-            LightAttempt::NeedsImage(source, id) => return Err(ApplyError::NeedsImage { source, id }),
-            LightAttempt::Heavy => Attempt::Heavy,
+            PrefetchPlan::Blobs(missing) => Attempt::PrefetchPlan(missing),
+            PrefetchPlan::Unknown => Attempt::Heavy,
         })
     }
 
@@ -95,96 +118,6 @@ impl StateMachine for Machine {
 
     fn key_count(&self) -> usize {
         Self::key_count(self)
-    }
-}
-
-impl Tiered for Machine {
-    fn plan_prefetch(&self, next: &mut InFlight, earlier: &[InFlight], blobs: &dyn Blobs) -> PrefetchPlan {
-        self.plan_prefetch(next, earlier, blobs)
-    }
-
-    fn dry_run(
-        &self,
-        payload: &Bytes,
-        earlier: &[InFlight],
-        unreadable: &Unreadable,
-        blobs: &dyn Blobs,
-    ) -> BlobResult<Option<Substitute>> {
-        self.dry_run(payload, earlier, unreadable, blobs)
-    }
-
-    fn plan_amendment(
-        &self,
-        index: u64,
-        blob: BlobRef,
-        lost: &BTreeSet<BlobRef>,
-        blobs: &dyn Blobs,
-    ) -> Option<Amend> {
-        self.plan_amendment(index, blob, lost, blobs)
-    }
-
-    fn is_safe_to_replay(&self, amendment: &Amend, payload: &Bytes) -> bool {
-        self.is_safe_to_replay(amendment, payload)
-    }
-
-    fn amend(&mut self, amendment: &Amend, blobs: &dyn Blobs) -> BlobResult<()> {
-        self.amend(amendment, blobs)
-    }
-
-    fn footprint(&self) -> Footprint {
-        self.measure_footprint()
-    }
-
-    fn last_blob(&self) -> BlobId {
-        self.last_shared_blob()
-    }
-
-    fn fresh_blobs(&self, take: &mut dyn FnMut(FreshBlob) -> io::Result<()>) -> io::Result<()> {
-        self.visit_fresh(take)
-    }
-
-    fn release_blobs(&mut self, upto: BlobId, from: Option<&StreamKey>) -> Option<StreamKey> {
-        self.release(upto, from)
-    }
-
-    fn roots(&self) -> Roots {
-        self.collect_roots()
-    }
-
-    fn locate_all(&self, wanted: &BTreeSet<BlobRef>, blobs: &dyn Blobs) -> Vec<BlobLocation> {
-        self.locate_blobs(wanted, blobs)
-    }
-
-    fn slot_image(&self, id: u64) -> ImageLookup {
-        self.look_up_image(id)
-    }
-
-    fn offer_image(&mut self, image: SlotImage) {
-        self.migration.offered = image.0.downcast().ok();
-    }
-
-    fn last_attach(&self) -> u64 {
-        self.attach_with(self.migration.last_attach)
-    }
-
-    fn attach_of(&self, migration: u64) -> u64 {
-        self.attach_with(migration)
-    }
-
-    fn staged_roots(&self, attempt: u64) -> Option<Roots> {
-        self.roots_of_staged(attempt)
-    }
-
-    fn committed_by(&self, payload: &Bytes) -> Vec<u64> {
-        if self.sharing.staged.is_empty() {
-            return Vec::new();
-        }
-        let parts = Batch::decode(payload).map(|batch| batch.parts).unwrap_or_default();
-        let attempt_of = |command| {
-            let Command::Outbox(command) = command else { return None };
-            if let OutboxCommand::CommitStream { attempt, .. } = *command { Some(attempt) } else { None }
-        };
-        parts.iter().flat_map(Part::iter).flatten().filter_map(attempt_of).collect()
     }
 }
 

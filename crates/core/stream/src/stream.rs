@@ -327,9 +327,8 @@ impl Stream {
             is_too_large.then_some(UnixMillis::default()),
             state.head.sweep.map(|sweep| sweep.due),
         ];
-        of_groups
-            .with(Timer::Delay, state.next_due().filter(|_| self.last_id < EntryId::MAX))
-            .with(Timer::Retention, retention.into_iter().flatten().min())
+        let delay = if self.last_id < EntryId::MAX { state.next_due() } else { None };
+        of_groups.with(Timer::Delay, delay).with(Timer::Retention, retention.into_iter().flatten().min())
     }
 
     /// By how much the blocks exceed RETAIN-BYTES; zero if only the newest one is left.
@@ -427,8 +426,8 @@ impl Stream {
 
     /// The delayed entries that [`Self::append_due`] would append.
     pub fn due_entries(&self, now: UnixMillis) -> impl Iterator<Item = &(EntryId, Fields)> {
-        let state = self.policy.iter().filter(|_| !self.is_suspended());
-        state.flat_map(move |state| {
+        let state = if self.is_suspended() { None } else { self.policy.as_ref() };
+        state.into_iter().flat_map(move |state| {
             let last_ms = now.plus_ms(state.head.delay_offset_ms).get();
             state.delayed.iter().take_while(move |(id, _)| id.ms <= last_ms)
         })
@@ -465,6 +464,11 @@ impl Stream {
         self.policy.as_ref().is_some_and(|state| state.head.options.full_error)
     }
 
+    /// Whether some of its entries are only in history files.
+    pub fn is_cold(&self) -> bool {
+        self.entries.blocks.totals().cold_bytes > 0
+    }
+
     /// See [`Trimmer::guards_imports`].
     #[inline]
     pub fn enforces_full_error(&self, guards_imports: bool) -> bool {
@@ -487,7 +491,9 @@ impl Stream {
                 None => {
                     let section = summary.section.get(blobs)?;
                     let mut rows = section.rows.iter();
-                    while let Some(row) = rows.next().filter(|_| bytes > 0) {
+                    while let Some(row) = rows.next()
+                        && bytes > 0
+                    {
                         bytes = bytes.saturating_sub(row.bytes.into());
                         last = Some(row.last);
                     }
@@ -685,7 +691,7 @@ impl Stream {
             |group| {
                 let is_ahead = group.last_id > after.last_id;
                 let counts = group.counts.get_or_insert_default();
-                let undelivered = counts.undelivered(before).filter(|_| !is_ahead);
+                let undelivered = if is_ahead { None } else { counts.undelivered(before) };
                 group.set_undelivered(before, None);
                 group.set_undelivered(&after, undelivered);
             },
@@ -801,11 +807,10 @@ impl Stream {
         let first = self.first_id();
         let of_group = |group: &Group| {
             let undelivered = group.last_id.successor().unwrap_or(EntryId::MAX);
-            group
-                .jobs_in_stream(&first, &undelivered)
-                .next()
-                .filter(|_| self.length() > 0)
-                .unwrap_or(undelivered)
+            if self.length() == 0 {
+                return undelivered;
+            }
+            group.jobs_in_stream(&first, &undelivered).next().unwrap_or(undelivered)
         };
         self.groups.values().map(|group| of_group(group)).min().unwrap_or(EntryId::MIN)
     }
@@ -858,8 +863,9 @@ impl Stream {
         let Some(field) = &field else { return Ok(Some(members)) };
         for (id, _) in group.pending.iter() {
             let Some(entry) = group.jobs.entry(*id, &mut entries)? else {
-                let kept = group.pending.order_key_of(*id).filter(|_| is_same_field);
-                members.extend(kept.map(|key| (*id, key)));
+                if is_same_field && let Some(key) = group.pending.order_key_of(*id) {
+                    members.push((*id, key));
+                }
                 continue;
             };
             let Some(left) = bytes_max.checked_sub(entry.kept_bytes()) else { return Ok(None) };
@@ -1022,9 +1028,10 @@ fn import_job(group: &mut Group, id: EntryId, row: &Fields, now: UnixMillis) -> 
     let JobRow { consumer, deliveries, presence, fields, error } = decoded(values.next()?)?;
     let timer: Option<UnixMillis> = decoded(values.next()?)?;
     let order_key = match row.iter().find(|(name, _)| *name == ORDER_KEY) {
-        Some((_, key)) => Some(decoded(key)?).filter(|_| group.is_ordered()),
+        Some((_, key)) => Some(decoded(key)?),
         None => None,
     };
+    let order_key = if group.is_ordered() { order_key } else { None };
     let is_valid = deliveries <= DELIVERY_COUNT_MAX
         && error.as_ref().is_none_or(|error| error.len() <= NACK_REASON_BYTES_MAX)
         && (presence == Presence::Trimmed || fields.is_some() == (presence == Presence::Redriven));

@@ -60,9 +60,6 @@ pub const GUARDED_GOALS: u32 = 10;
 /// A stream that is full refuses the whole transaction.
 pub const WHOLE_REFUSALS: u32 = 10;
 
-/// Cursors are below 2^53, and scans of members go from the newest to the oldest.
-pub const SHORT_CURSORS: u32 = 10;
-
 /// Shards remember the keys that they have removed last, for WATCH.
 pub const REMOVED_KEYS: u32 = 10;
 

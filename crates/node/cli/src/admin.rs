@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use rivermark_config::Config;
-use rivermark_control::health::Health;
-use rivermark_control::health::checks::check_health;
 use rivermark_control::health::doctor::DoctorReport;
-use rivermark_control::health::status::{ClusterStatus, LocalNodeInfo};
+use rivermark_control::health::status::LocalNodeInfo;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
+use rivermark_inspect::status::{ClusterStatus, Health};
 use rivermark_output::say;
 use serde::de::DeserializeOwned;
 
@@ -31,11 +30,7 @@ const DOCTOR_TIMEOUT: Duration = Duration::from_secs(300);
 /// The node cannot be reached, or its response is invalid.
 pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
     let client = Client::open(&arguments.connection, endpoint).await?;
-    let (mut status, text): (ClusterStatus, _) = ask(&client, "/v1/status", RESPONSE_TIMEOUT).await?;
-    if status.health == Health::Down && status.findings.is_empty() {
-        // Nodes of earlier releases do not run health checks on their status.
-        (status.health, status.findings) = check_health(&status);
-    }
+    let (status, text): (ClusterStatus, _) = ask(&client, "/v1/status", RESPONSE_TIMEOUT).await?;
     match arguments.format {
         ReportFormat::Json => say!("{text}"),
         ReportFormat::Table => say!("{}", report::status(&status, Table::for_stdout)),

@@ -32,8 +32,8 @@ mod users;
 
 use std::process::ExitCode;
 
-use rivermark_control::health::Health;
 use rivermark_import::ImportArguments;
+use rivermark_inspect::status::Health;
 use rivermark_output::{say_err, with_causes};
 use rivermark_server::process::sighup;
 

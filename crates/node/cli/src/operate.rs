@@ -8,15 +8,17 @@ mod split;
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail};
 use futures_util::future::join_all;
 use rivermark_cluster::{Command, Departure, GoalChange, Node, NodeState, Shard, Topology, prefer_leader};
 use rivermark_config::{InitialNode, Role};
-use rivermark_control::health::status::{ClusterStatus, LocalNodeInfo};
+use rivermark_control::health::status::LocalNodeInfo;
 use rivermark_input::{ConnectionArguments, HttpAddress};
+use rivermark_inspect::status::ClusterStatus;
 use rivermark_output::{human, say};
+use rivermark_raft::check_upgrade_window;
 use rivermark_raft::{AdminClient, RecoveryPlan, RecoveryRefusal};
-use rivermark_types::versions::{self, PROTOCOL_VERSION};
+use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ShardId, Slot, UnixMillis};
 use tokio::time::{Instant, sleep};
 
@@ -297,11 +299,7 @@ impl Operation {
 impl Operation {
     async fn reset_time(&self) -> anyhow::Result<()> {
         let topology = self.operator.current_topology().await?;
-        ensure!(
-            topology.version() >= versions::TIME_RESET,
-            "this needs cluster version {}: upgrade all nodes, and run `rivermark cluster finish-upgrade`",
-            versions::TIME_RESET
-        );
+        check_upgrade_window(&topology).map_err(anyhow::Error::msg)?;
         // All at once, because a key that is renamed to a shard which is still ahead would expire there.
         let shards: Vec<ShardId> = topology.slot_owners().map(|shard| shard.id).collect();
         let results = join_all(shards.iter().map(|shard| self.reset_shard(&topology, *shard))).await;
@@ -358,7 +356,7 @@ impl Operation {
             );
         }
         confirm(shard, accepts_data_loss)?;
-        if topology.version() < versions::PREVIOUS {
+        if check_upgrade_window(&topology).is_err() {
             bail!(
                 "nothing was changed: a recovery needs a complete upgrade, and that needs shard 0. Start a majority of the nodes on this \
                  release, or rescue the data directories with `rivermark backup --folder`"

@@ -210,9 +210,6 @@ fn failure(who: &str, status: &Status) -> EraseFailure {
         _ if std::error::Error::source(status).is_some() => {
             EraseFailure::Outdated(format!("the connection to {who} was lost"))
         }
-        Code::Unimplemented => {
-            EraseFailure::Final(format!("{who} runs an earlier release: upgrade all nodes first"))
-        }
         Code::DeadlineExceeded => {
             EraseFailure::Final(format!("{cause}: run the command again, with more --wait-seconds"))
         }

@@ -24,6 +24,7 @@ use axum::{Json, Router};
 use rivermark_console::backend::Remote;
 use rivermark_console::refuse;
 use rivermark_inspect::Failure;
+use rivermark_inspect::status::ClusterStatus;
 use rivermark_server::process::open_files;
 use rivermark_server::process::socket::AnyListener;
 use rivermark_server::security::tls::Handshakes;
@@ -32,7 +33,8 @@ use self::connection::Service;
 use self::console::Consoles;
 use crate::health::doctor::{self, DoctorReport};
 use crate::health::readiness::not_ready_reason;
-use crate::health::status::{ClusterStatus, LocalNodeInfo};
+use crate::health::status::LocalNodeInfo;
+use crate::health::status::translate;
 use crate::node::Node;
 
 #[cfg(test)]
@@ -88,7 +90,7 @@ async fn cluster_status(
     headers: HeaderMap,
 ) -> Json<ClusterStatus> {
     let status = node.health_monitor.cluster_status().await;
-    Json(status.translate(node.config.address_view(is_external(&node, remote, &headers))))
+    Json(translate(status, node.config.address_view(is_external(&node, remote, &headers))))
 }
 
 async fn local_node_info(

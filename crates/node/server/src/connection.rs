@@ -10,7 +10,6 @@ pub(crate) mod offload;
 pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod pipeline;
-mod refused_adds;
 mod replan;
 pub(crate) mod run;
 pub(crate) mod shard_outcomes;
@@ -46,7 +45,6 @@ use self::close_signals::CloseSignals;
 use self::offload::poll_offloaded;
 use self::order::OrderScope;
 use self::pipeline::{Action, CloseMode, Event, Kind, Pipeline};
-use self::refused_adds::{RefusedAdds, unacknowledged_adds};
 use self::replan::Replanner;
 use self::run::{FinishedRun, PendingReply, Run, Source, Work};
 use self::stall::Stall;
@@ -60,6 +58,7 @@ use crate::execute::connection;
 use crate::execute::dispatch::dispatch;
 use crate::execute::exclusive::{FinishedTask, TaskResult, perform};
 use crate::execute::queue::close_wait;
+use crate::execute::refused_adds::{self, RefusedAdds};
 use crate::execute::scripts::report;
 use crate::execute::task::{DispatchedRequest, Merged, Next, ReplyContext, Task};
 use crate::node::Node;
@@ -184,7 +183,6 @@ impl Connection {
             has_sent_script: false,
             gate: None,
             in_flight: FuturesOrdered::new(),
-
             last_active: Instant::now(),
             above_soft_since: None,
         }
@@ -205,7 +203,8 @@ impl Connection {
         }
         // If this node ends the connection, that says nothing about the worker.
         let is_closed_by_client = (self.client.is_gone() || self.state.quit) && !self.client.is_killed();
-        if let Some(consumers) = self.state.consumers.take().filter(|_| is_closed_by_client)
+        if let Some(consumers) = self.state.consumers.take()
+            && is_closed_by_client
             && !self.node.lifetime.stopping.is_cancelled()
         {
             tokio::spawn(close_wait::report_closed(Arc::clone(&self.node), consumers));
@@ -386,9 +385,11 @@ impl Connection {
         if self.refused_adds.forbids_request(&dispatched.next) || is_write && skips_writes {
             dispatched.next = Next::Reply(Frame::Error(ReplyError::Skipped));
         }
-        let pause = self.node.clients.pauses.holds(is_write);
+        let mut pause = self.node.clients.pauses.holds(is_write);
         // The client that asks for a pause must learn immediately that it has begun.
-        let pause = pause.filter(|_| !dispatched.begins_pause() && !has_begun);
+        if pause.is_some() && (has_begun || dispatched.begins_pause()) {
+            pause = None;
+        }
         if pause.is_none() && !skips_writes {
             self.share_commit(&mut dispatched);
         }
@@ -512,15 +513,15 @@ impl Connection {
         if is_write {
             self.client.written.add_all();
         }
-        let mut added = Vec::new();
+        let added = refused_adds::adds_of(&task);
         let mut unsubscribes = Vec::new();
         if let Task::Exec(prepared) = &mut task {
-            added = unacknowledged_adds(&prepared.transaction);
             unsubscribes = std::mem::take(&mut prepared.unsubscribes);
-        } else if let Task::Script(pending) = &task {
-            added.clone_from(&pending.request.keys);
         }
-        let first_attempt = self.first_attempt.take().filter(|_| !mutants::is_on(Mutant::ForgetFirstAttempt));
+        let mut first_attempt = self.first_attempt.take();
+        if mutants::is_on(Mutant::ForgetFirstAttempt) {
+            first_attempt = None;
+        }
         let may_be_answered =
             first_attempt.as_deref().is_some_and(|result| !matches!(result, Ok(Outcome::Unfinished { .. })));
         let client = Arc::clone(&self.client);
@@ -909,7 +910,9 @@ impl Connection {
             Task::Read(read, _) => cluster.query_reply_bytes(&Query::XRead(read.read.clone())),
             Task::ReadGroup(read, _) => cluster.command_reply_bytes(&Command::XReadGroup(read.read.clone())),
             Task::Pop(write, ..) => cluster.command_reply_bytes(&Command::MultiKey(write.clone())),
-            Task::Write(command) => cluster.command_reply_bytes(command),
+            Task::Write(command) | Task::RouteScript(command) | Task::SetStrings(command) => {
+                cluster.command_reply_bytes(command)
+            }
             Task::Exec(prepared) => {
                 prepared.transaction.steps.iter().map(|step| cluster.step_reply_bytes(step)).sum()
             }

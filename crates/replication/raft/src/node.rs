@@ -421,6 +421,11 @@ impl RaftNode {
         Box::pin(async move { self.metadata.propose(&command).await })
     }
 
+    /// The version below which this node serves no client.
+    pub fn required_version(&self) -> u32 {
+        version::required(&self.options)
+    }
+
     /// The latest version that this node supports.
     pub fn protocol_version(&self) -> u32 {
         self.options.protocol_version
@@ -588,7 +593,7 @@ impl RaftNode {
     /// Describes the operation that this node's disk has not completed for seconds, if there is one.
     pub fn disk_stall(&self) -> Option<String> {
         let hangs = self.directory.info.borrow().stalls.disk.current >= STALL_REPORTED_AFTER;
-        self.directory.disk.oldest().filter(|_| hangs).as_ref().map(describe_operation)
+        if hangs { self.directory.disk.oldest().as_ref().map(describe_operation) } else { None }
     }
 
     /// The shards whose leaders, on any node, have had work and have applied none for seconds.
@@ -676,7 +681,7 @@ impl RaftNode {
                 peers_up: Arc::new(move || peers_up.borrow().clone()),
                 is_moving_here: Arc::new(move |shard| moving.is_moving_here(shard)),
                 move_throttle: Arc::clone(&self.move_throttle),
-                version: Arc::new(move || versioned.topology().version()),
+                may_amend: Arc::new(move || version::check_upgrade_window(&versioned.topology()).is_ok()),
                 on_lost: failures::on_history_lost(&self.hosted),
                 on_fatal: Arc::new(move |shard, what| {
                     stop_node(FatalError::Replica { shard, source: ReplicaError::Failed(what) })

@@ -1,6 +1,9 @@
 //! The leader half: serves routers' requests from the replicas on this node.
 //!
 //! While this node leads a shard, blocked readers wait in its [`LeaderWaiters`].
+//!
+//! Invariant: a shard has the [required version](RaftNode::required_version) in its log before any command of a router. So no code
+//! outside the machines needs to know what a shard did before that version.
 
 mod confirmation;
 pub(crate) mod local_read;
@@ -16,13 +19,16 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rivermark_commands::codec::Reader;
-use rivermark_commands::{Command, Effect, Outcome, Part, Query, Rejection, ScriptRunner, Tally};
+use rivermark_commands::{
+    Command, Effect, Outcome, Part, PartBuilder, Query, Rejection, ScriptRunner, Tally,
+};
 use rivermark_raft::{
     EffectSink, EncodedPart, FollowerVote, LostEntries, ProposeError, RaftNode, ReadError, Replica,
 };
 use rivermark_script::Runner;
 use rivermark_stream::Machine;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_stream::damage;
+use rivermark_types::{NodeId, SessionId, ShardId};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -110,10 +116,13 @@ impl ShardHost {
         stored_by(&replicas) > max
     }
 
-    fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
+    fn node(&self) -> Result<Arc<RaftNode>, Refusal> {
         let node = self.node.get().ok_or(Refusal::NotLeader { leader: None })?;
-        let node = node.upgrade().ok_or(Refusal::ShuttingDown)?;
-        node.replica(shard).ok_or_else(|| Refusal::NotLeader { leader: node.leader_of(shard) })
+        node.upgrade().ok_or(Refusal::ShuttingDown)
+    }
+
+    fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
+        replica_of(&*self.node()?, shard)
     }
 
     /// The waiters of a replica. A replica that was removed and added again gets a new set.
@@ -132,6 +141,33 @@ impl ShardHost {
     }
 }
 
+fn replica_of(node: &RaftNode, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
+    node.replica(shard).ok_or_else(|| Refusal::NotLeader { leader: node.leader_of(shard) })
+}
+
+fn has_required_version(node: &RaftNode, replica: &Replica) -> bool {
+    replica.with_machine(Machine::version) >= node.required_version()
+}
+
+/// Refuses parts until the machine has the required version, and proposes that. A new shard lacks it, and so does one from the
+/// directory of an old release. The router sends its part again within milliseconds.
+fn require_version(node: &RaftNode, replica: &Replica) -> Result<(), Refusal> {
+    if has_required_version(node, replica) {
+        return Ok(());
+    }
+    if !replica.is_leader() {
+        return Err(Refusal::NotLeader { leader: node.leader_of(replica.shard()) });
+    }
+    // An old cluster first raises its own version, which proves that no member of an earlier release is left.
+    let version = node.topology().borrow().version();
+    if version >= node.required_version() {
+        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+        part.push(&Command::Version(version));
+        drop(replica.submit(EncodedPart::new(&part.finish())));
+    }
+    Err(Refusal::Overloaded)
+}
+
 /// XDELDAMAGED, and whatever reports damage, go by the ranges that the log has recorded. So those precede a part.
 fn record_damage(replica: &Replica, part: &Bytes) -> Result<(), Refusal> {
     match replica.lost_entries() {
@@ -143,8 +179,8 @@ fn record_damage(replica: &Replica, part: &Bytes) -> Result<(), Refusal> {
             if deletes { Err(Refusal::Overloaded) } else { Ok(()) }
         }
         LostEntries::Located(lost) => {
-            let record =
-                replica.with_machine(|machine: &Machine| machine.unrecorded_damage(&lost, replica.blobs()));
+            let record = replica
+                .with_machine(|machine: &Machine| damage::unrecorded_damage(machine, &lost, replica.blobs()));
             // Without a session, because that of this node may be the one that waits for it.
             if let Some(record) = &record {
                 drop(replica.submit(EncodedPart::new(record)));
@@ -161,7 +197,9 @@ pub fn stored_by(replicas: &[Arc<Replica>]) -> u64 {
 
 impl LeaderEndpoint for ShardHost {
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer> {
-        let answer = self.replica(shard).and_then(|replica| {
+        let answer = self.node().and_then(|node| {
+            let replica = replica_of(&node, shard)?;
+            require_version(&node, &replica)?;
             record_damage(&replica, &part)?;
             let part = EncodedPart { bytes: part, count };
             let answer = replica.submit(part.clone());
@@ -169,6 +207,10 @@ impl LeaderEndpoint for ShardHost {
             if let Some(waiters) = &waiters {
                 waiters.submitted(&replica, &part);
             }
+            debug_assert!(
+                has_required_version(&node, &replica),
+                "a shard has its version before any command of a router"
+            );
             Ok(answer)
         });
         Box::pin(async move {
@@ -191,8 +233,7 @@ impl LeaderEndpoint for ShardHost {
         let counters = Arc::clone(&self.counters);
         let links = self.links.get().and_then(Weak::upgrade);
         let lacks_memory = self.lacks_memory_for(&queries);
-        let node =
-            self.node.get().filter(|_| matches!(*queries, [Query::Followers { .. }])).and_then(Weak::upgrade);
+        let node = if matches!(*queries, [Query::Followers { .. }]) { self.node().ok() } else { None };
         let up = node.map(|node| (node.peers_up().borrow().clone(), Instant::now()));
         let begun = self.replica(shard).map(|replica| {
             // A forwarded vote was taken earlier, and says nothing about the reads that have begun here since.

@@ -14,7 +14,7 @@ use rivermark_history::Amendment;
 use rivermark_raft_log::LogId;
 use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::offload;
-use rivermark_types::{BlobRef, LogIndex, SessionId, UnixMillis, versions};
+use rivermark_types::{BlobRef, LogIndex, SessionId, UnixMillis};
 use tokio::time::Instant;
 
 use crate::fetch::{Fetcher, Unrepaired};
@@ -183,9 +183,8 @@ impl Amender {
     /// A request waits for the background repair, which finds out how far the damage goes. Returns false if there can be no amendment.
     async fn request_amendment(&self, blob: BlobRef, index: u64) -> io::Result<bool> {
         let is_located = matches!(self.history.lost_entries(), LostEntries::Located(_));
-        let is_known =
-            (self.history.context.version)() >= versions::ACCOUNTS && !mutants::is_on(Mutant::NeverAmend);
-        if !self.history.cell.leads() || !is_located || !is_known {
+        let may_amend = (self.history.context.may_amend)() && !mutants::is_on(Mutant::NeverAmend);
+        if !self.history.cell.leads() || !is_located || !may_amend {
             return Ok(true);
         }
         let (fork, blobs) = self.history.pinned(StateMachine::fork);

@@ -54,8 +54,8 @@ pub struct HistoryContext {
     /// Whether a shard is moving to this node. A replica that is rebuilt is not throttled, because its shard lacks it meanwhile.
     pub is_moving_here: Arc<dyn Fn(ShardId) -> bool + Send + Sync>,
     pub move_throttle: Arc<MoveThrottle>,
-    /// The cluster's version.
-    pub version: Arc<dyn Fn() -> u32 + Send + Sync>,
+    /// False while the cluster may have replicas of a release that is too old to upgrade from.
+    pub may_amend: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Asks for the replica to be rebuilt, for this reason.
     pub on_lost: Arc<dyn Fn(ShardId, String) + Send + Sync>,
     /// Stops the node, for this reason.
@@ -256,6 +256,10 @@ impl ReplicaHistory {
             let attach = known.unwrap_or(LoggedAttach { id: last_attach, index });
             // The blobs of a staged stream may be in no file here.
             let last_blob = if roots.staged.is_empty() { roots.last_id } else { BlobId::default() };
+            debug_assert!(
+                last_attach >= state.snapshot.attach.id,
+                "a later snapshot has every Attach of an earlier one"
+            );
             state.snapshot = DurableSnapshot { index, bytes, last_blob, attach, garbage };
             state.files_attach = state.files_attach.max(last_attach);
             state.claimed = state.claimed.max(roots.last_id);
@@ -481,6 +485,10 @@ impl ReplicaHistory {
         let writing = self.writing.lock().await;
         let fork = self.write_and_release(fork, release).await?;
         drop(writing);
+        debug_assert!(
+            self.state.lock().written >= (fork.last_attach(), fork.last_blob()),
+            "every blob of a snapshot is in a durable file"
+        );
         self.link_borrowed().await.map(|()| fork)
     }
 
@@ -614,6 +622,7 @@ impl ReplicaHistory {
     pub fn note_attached(&self, attach: LoggedAttach, damage: Option<InheritedDamage>) {
         self.expect_blobs_of(attach.id);
         let mut state = self.state.lock();
+        debug_assert!(attach.id >= state.snapshot.attach.id, "the machine has every Attach of its snapshot");
         state.applied_attach = attach;
         if let Some(damage) = damage {
             state.shares_files = true;

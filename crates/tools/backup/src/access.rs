@@ -20,7 +20,4 @@ pub trait ShardAccess: Send + Sync + 'static {
 
     /// A shard whose time is ahead of the clocks.
     fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>>;
-
-    /// Makes sure that a shard's machine has the cluster's version.
-    fn announce_version(&self, shard: ShardId) -> BoxFuture<'_, ()>;
 }

@@ -90,7 +90,7 @@ impl InMemoryBackup {
     ) -> anyhow::Result<Vec<MergeResult>> {
         let (chain, catalog) = self.open()?;
         let remote = connect(operator).await?;
-        merge(&remote, &chain, &targets(&catalog, keys, prefix), mode(&remote, is_dry_run)?).await
+        merge(&remote, &chain, &targets(&catalog, keys, prefix), mode(is_dry_run)).await
     }
 
     fn open(&self) -> anyhow::Result<(Chain, Catalog)> {

@@ -22,8 +22,8 @@ use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_commands::command::{MergeMode, MergeResult};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
+use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
-use rivermark_types::{StreamKey, versions};
 
 use crate::arguments::RestoreArguments;
 use crate::catalog::{Catalog, ListedStream, encoded};
@@ -78,7 +78,7 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     let selection_id = selection.id(latest.id());
     if arguments.merge {
         let id = selection_id ^ if arguments.dry_run { DRY_RUN_ID } else { MERGE_ID };
-        let mode = merge::mode(&remote, arguments.dry_run)?;
+        let mode = merge::mode(arguments.dry_run);
         return run_merge(&remote, &chain, targets, &policies, mode, id, started).await;
     }
     let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
@@ -145,11 +145,6 @@ async fn run_merge(
     }
     report(&restored, policies, "no users or settings");
     let merged = merge::report(&existing, policies, mode);
-    if mode == MergeMode::KeepGroups && !existing.is_empty() {
-        say_err!(
-            "warning: groups that exist get no saved policy or cursor until you run `rivermark cluster finish-upgrade` and merge again"
-        );
-    }
     report_end(chain.latest(), &restored, policies, started);
     merged
 }
@@ -312,23 +307,15 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
     if saved.cluster_id().is_none() {
         return Ok(());
     }
-    let version = saved.users().iter().map(|(_, record)| record.user.version()).max().unwrap_or(0);
+    let of_users = saved.users().iter().map(|(_, record)| record.user.version());
+    let of_policies = saved.default_policies().iter().map(|policy| policy.version());
+    let needed = of_users.chain(of_policies).max().unwrap_or(0);
     ensure!(
-        version <= remote.topology.version(),
-        "the backup has users that are limited to some databases, and the cluster has not completed its upgrade. Upgrade all \
-         nodes, and complete it with `ACL SETUSER NAME db=0` for one of these users"
-    );
-    ensure!(
-        saved.default_policies().iter().all(|policy| policy.version() <= remote.topology.version()),
-        "the backup has default policies, and the cluster had not completed its upgrade. Upgrade all nodes, run `rivermark cluster \
+        needed <= remote.topology.version(),
+        "the backup's users or default policies need cluster version {needed}. Upgrade all nodes, run `rivermark cluster \
          finish-upgrade`, and restore again"
     );
     if !saved.libraries().is_empty() {
-        ensure!(
-            remote.topology.version() >= versions::SCRIPTS,
-            "the backup has functions, and the cluster has not completed its upgrade. Upgrade all nodes, run `rivermark cluster \
-             finish-upgrade`, and restore again"
-        );
         let libraries =
             AddLibraries { libraries: saved.libraries().to_vec(), flushes: false, replaces: true };
         remote.propose(&Command::AddLibraries(libraries)).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_audit::AuditEvent;
-use rivermark_cluster::{Topology, versions};
+use rivermark_cluster::Topology;
 use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
@@ -151,7 +151,7 @@ impl Backup for Service {
             )));
         }
         let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
-        self.require(loads.iter().map(version_of).fold(0, u32::max))?;
+        self.require(loads.iter().map(|load| records_version(&load.records)).fold(0, u32::max))?;
         let outcomes = self.propose(loads.into_iter().map(Command::Load)).await?;
         Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
     }
@@ -237,10 +237,6 @@ pub(crate) async fn propose_in_order(
         };
         let pending: Vec<_> =
             commands.iter().zip(&mut outcomes).filter(|(_, outcome)| **outcome == REFUSED).collect();
-        let needs_version = |command: &Command| !matches!(command, Command::Load(load) if version_of(load) == versions::FIRST);
-        for (command, _) in pending.iter().filter(|(command, _)| needs_version(command)) {
-            shards.announce_version(shard_of(command)).await;
-        }
         let submit = |command: &Command| {
             let shard = shard_of(command);
             shards.submit(shard, topology.slot_epoch(shard), command.clone())
@@ -257,11 +253,6 @@ pub(crate) async fn propose_in_order(
             return Err(Status::unavailable(STILL_MIGRATING));
         }
     }
-}
-
-/// A load may have no records that tell that it is for a value.
-fn version_of(load: &Load) -> u32 {
-    if load.value_type.is_some() { versions::VALUES } else { records_version(&load.records) }
 }
 
 fn held(outcome: &Outcome) -> Result<i64, Status> {

@@ -7,8 +7,11 @@ use axum::response::{IntoResponse, Response};
 use rivermark_inspect::clients::ClientsRequest;
 use rivermark_inspect::keys::{KeysRequest, ValueRequest};
 use rivermark_inspect::policy::{DeadLettersRequest, PolicyChange, PolicyTarget, TrialRequest};
+use rivermark_inspect::question::{ChannelsRequest, DefaultPoliciesRequest, PolicyRequest, UsersRequest};
 use rivermark_inspect::search::SearchRequest;
-use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Parameters, SeriesRequest};
+use rivermark_inspect::{
+    EntriesRequest, ErrorBody, Failure, GroupColumn, ListRequest, Parameters, SeriesRequest, StreamColumn,
+};
 
 use crate::backend::{Backend, User};
 use crate::changes::dialog::Dialog;
@@ -27,13 +30,16 @@ pub async fn answer(
 ) -> Response {
     let result = async {
         Ok(match route {
-            "streams" => Json(user?.streams(ListRequest::parse(query)?).await?).into_response(),
-            "series" => Json(user?.series(SeriesRequest::parse(query)?).await?).into_response(),
-            "groups" => Json(user?.groups(ListRequest::parse(query)?).await?).into_response(),
-            "entries" => Json(user?.entries(EntriesRequest::parse(query)?).await?).into_response(),
-            "policy" => {
-                Json(user?.policy(PolicyTarget::parse(query)?, POLICY_GROUPS_MAX).await?).into_response()
-            }
+            "streams" => Json(user?.ask(ListRequest::<StreamColumn>::parse(query)?).await?).into_response(),
+            "series" => Json(user?.ask(SeriesRequest::parse(query)?).await?).into_response(),
+            "groups" => Json(user?.ask(ListRequest::<GroupColumn>::parse(query)?).await?).into_response(),
+            "entries" => Json(user?.ask(EntriesRequest::parse(query)?).await?).into_response(),
+            "policy" => Json(
+                user?
+                    .ask(PolicyRequest { target: PolicyTarget::parse(query)?, groups_max: POLICY_GROUPS_MAX })
+                    .await?,
+            )
+            .into_response(),
             "policy/preview" => {
                 Json(policies::removal(&*user?, &PolicyChange::parse("policy/set", query)?).await?)
                     .into_response()
@@ -45,11 +51,11 @@ pub async fn answer(
                     RequestContext { backend, user, query, now, is_read_only: false, is_unlocked: false };
                 Json(Dialog::prepare(&context, &Parameters::default()).await?.into_preview()?).into_response()
             }
-            "default-policies" => Json(user?.default_policies()?).into_response(),
+            "default-policies" => Json(user?.ask(DefaultPoliciesRequest).await?).into_response(),
             "dead-letters" => {
                 let user = user?;
                 let request = DeadLettersRequest::parse(query)?;
-                let report = user.policy(request.source.clone(), 0).await?;
+                let report = user.ask(PolicyRequest::of(request.source.clone())).await?;
                 Json(policies::letters(&*user, &report, request).await?).into_response()
             }
             "policy/trial" => Json(
@@ -57,15 +63,15 @@ pub async fn answer(
                     .await?,
             )
             .into_response(),
-            "keys" => Json(user?.keys(KeysRequest::parse(query)?).await?).into_response(),
-            "value" => Json(user?.value(ValueRequest::parse(query)?).await?).into_response(),
+            "keys" => Json(user?.ask(KeysRequest::parse(query)?).await?).into_response(),
+            "value" => Json(user?.ask(ValueRequest::parse(query)?).await?).into_response(),
             "channels" => {
                 query.only(&["match"])?;
-                Json(user?.channels(query.text("match")).await?).into_response()
+                Json(user?.ask(ChannelsRequest { pattern: query.text("match") }).await?).into_response()
             }
-            "users" => Json(user?.users()?).into_response(),
-            "search" => Json(user?.search(SearchRequest::parse(query)?).await?).into_response(),
-            "clients" => Json(user?.clients(ClientsRequest::parse(query)?).await?).into_response(),
+            "users" => Json(user?.ask(UsersRequest).await?).into_response(),
+            "search" => Json(user?.ask(SearchRequest::parse(query)?).await?).into_response(),
+            "clients" => Json(user?.ask(ClientsRequest::parse(query)?).await?).into_response(),
             _ => return Err(Failure::Missing(format!("there is no route /v1/{route}"))),
         })
     };

@@ -6,6 +6,7 @@ use rivermark_inspect::policy::{
     DEAD_LETTERS_MAX, DeadLetterAction, DeadLetters, DeadLettersRequest, PolicyChange, PolicyChangeResult,
     PolicyReport, PolicyTarget, Removal, RemovalRequest, TrialRequest, TrialWarning,
 };
+use rivermark_inspect::question::{DeadLettersInStream, PolicyRequest};
 use rivermark_inspect::{Failure, Id, Text};
 
 use crate::backend::User;
@@ -21,11 +22,13 @@ pub async fn letters(
     let request = DeadLettersRequest { origins, ..request };
     let mut pages = Vec::new();
     for stream in streams {
-        pages.push(match user.dead_letters(stream.clone(), request.clone()).await {
-            // The first dead letter creates the stream.
-            Err(Failure::Missing(_)) => DeadLetters { now: report.now, stream, ..DeadLetters::default() },
-            found => found?,
-        });
+        pages.push(
+            match user.ask(DeadLettersInStream { stream: stream.clone(), request: request.clone() }).await {
+                // The first dead letter creates the stream.
+                Err(Failure::Missing(_)) => DeadLetters { now: report.now, stream, ..DeadLetters::default() },
+                found => found?,
+            },
+        );
     }
     Ok(DeadLetters { streams_left_out, ..DeadLetters::merge(pages, &request) })
 }
@@ -44,7 +47,7 @@ fn permitted(
     }
 }
 
-/// Restricts a request to some ids. A node of an earlier release searches from the first one.
+/// Restricts a request to some ids.
 pub fn only(ids: &[Id], request: DeadLettersRequest) -> DeadLettersRequest {
     let ids: Vec<Id> = ids.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
     DeadLettersRequest { from: ids.first().copied(), limit: DEAD_LETTERS_MAX, ids, ..request }
@@ -69,7 +72,7 @@ async fn of_chosen(
 
 pub async fn removal(user: &dyn User, change: &PolicyChange) -> Result<Removal, Failure> {
     let Some(request) = RemovalRequest::of(change) else { return Ok(Removal::default()) };
-    match user.removal(request).await {
+    match user.ask(request).await {
         Err(Failure::Missing(_)) => Ok(Removal::default()),
         found => found,
     }
@@ -77,7 +80,7 @@ pub async fn removal(user: &dyn User, change: &PolicyChange) -> Result<Removal, 
 
 pub async fn trial(user: &dyn User, request: Option<TrialRequest>) -> Result<Vec<TrialWarning>, Failure> {
     let Some(request) = request else { return Ok(Vec::new()) };
-    match user.trial(request).await {
+    match user.ask(request).await {
         Err(Failure::Missing(_)) => Ok(Vec::new()),
         tried => tried,
     }
@@ -87,7 +90,7 @@ pub async fn trial(user: &dyn User, request: Option<TrialRequest>) -> Result<Vec
 pub async fn commands(user: &dyn User, change: &PolicyChange) -> Result<Vec<Vec<Text>>, Failure> {
     let current = match change.target() {
         None => None,
-        Some(target) => match user.policy(target.clone(), 0).await {
+        Some(target) => match user.ask(PolicyRequest::of(target.clone())).await {
             Err(Failure::Missing(_)) if matches!(change, PolicyChange::Set { create: Some(_), .. }) => None,
             report => Some(report?),
         },

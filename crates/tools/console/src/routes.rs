@@ -153,7 +153,7 @@ impl BrowserRequest<'_> {
             "policy" => policy::page(&self.context()?).await?,
             "letters" => dead_letters::page(&self.context()?).await?,
             "functions" => functions::page(&self.context()?)?,
-            "policies" => defaults::page(&self.context()?)?,
+            "policies" => defaults::page(&self.context()?).await?,
             "users" => logs::users(&self.context()?).await?,
             "value" => {
                 let (file, value) = entry::download(&self.context()?).await?;

@@ -2,15 +2,19 @@
 //!
 //! Start reading at [`StatsScan`]: it scans a replica and builds a [`Table`], from which [`select`] takes the rows that a
 //! user requests and may see. [`peek`] reads single streams from the machine itself, and a [`Recording`] turns successive
-//! tables into time series. Nothing here reads a clock or a socket. Times are Unix milliseconds, and their names end in `_at`.
+//! tables into time series. [`question`] lists what the console can ask, and [`status`] is the state of the cluster itself.
+//! Nothing here reads a clock or a socket. Times are Unix milliseconds, and their names end in `_at`.
 
 pub mod clients;
 pub mod keys;
+pub mod logs;
 pub mod peek;
 mod permissions;
 pub mod policy;
+pub mod question;
 pub mod search;
 pub mod select;
+pub mod status;
 
 mod account;
 mod checkpoint;

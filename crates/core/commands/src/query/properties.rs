@@ -97,7 +97,6 @@ impl Query {
                 List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsExist), FIRST, Planned, UNCOUNTED, Unknown;
             Self::GroupsAllowNoAck(it) =>
                 List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsAllowNoAck), SELECTION, Planned, UNCOUNTED, Unknown;
-            Self::TryTrim(it) => one(&it.key), Named, Owner, ACCOUNTS, Planned, UNCOUNTED, Unknown;
             Self::Value(it) => one(&it.key), Named, Owner, it.read.properties().version, Planned, COUNTED,
                 it.read.properties().reply_size;
             Self::Combine(it, _) => List(it.keys.iter()), Named, Owner, WHOLE_TYPES, Planned, COUNTED, Unknown;

@@ -1,4 +1,4 @@
-//! Drops what [`Machine::remains`](crate::Machine::remains) has found. Clients see no difference.
+//! Drops what [`crate::erasure::remains`] has found. Clients see no difference.
 
 use rivermark_commands::command::Erase;
 use rivermark_commands::{BlobResult, Outcome};

@@ -5,7 +5,8 @@ use rivermark_commands::command::Slice;
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey, versions};
 
-use super::{Change, integer, unfinished};
+use super::{Change, unfinished};
+use crate::queries::integer;
 
 /// DEL and UNLINK. The outcome is how many of the keys existed.
 pub(super) fn delete(change: &mut Change<'_>, keys: &[StreamKey]) -> Outcome {

@@ -8,10 +8,11 @@ use rivermark_commands::outcome::KeyType;
 use rivermark_commands::value::ValueType;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 
+use super::Change;
 use super::rename::put;
-use super::{Change, integer};
 use crate::backup::{counters, empty_stream, extend, record_count, totals};
 use crate::keyspace::object::ObjectRef;
+use crate::queries::integer;
 use crate::snapshot::value_records::{ValueRestore, contents_from, record_count_of};
 use crate::snapshot::{records_version, split_records};
 use crate::stream::Stream;

@@ -15,8 +15,8 @@ use super::transaction;
 use crate::cost;
 use crate::needs::access::Accesses;
 use crate::outbox::outgoing::OutboxMessage;
-use crate::queries::View;
 use crate::sizes::{steps_of_bytes, steps_of_records};
+use crate::view::View;
 
 const QUEUED_EXAMINED_MAX: usize = 4;
 const QUEUED_BYTES_EXAMINED_MAX: usize = 64 * 1024;

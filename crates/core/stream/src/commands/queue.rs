@@ -21,10 +21,10 @@ use super::version::raise_version;
 use super::{Change, xcfgset};
 use crate::cost;
 use crate::needs::access::Accesses;
-use crate::queries::View;
 use crate::stream::Stream;
 use crate::stream::group::Group;
 use crate::stream::group_policy::GroupPolicyState;
+use crate::view::View;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &QueueCommand) -> BlobResult<Outcome> {
     // A message of another shard may arrive before this one's leader has recorded the version.
@@ -197,7 +197,9 @@ fn set_stream_policy(change: &mut Change<'_>, idempotence: &XCfgSet, given: &Str
     stream.change_policy(|state| {
         let head = &mut state.head;
         head.options = given.applied_to(&head.options);
-        head.sweep = head.sweep.filter(|_| head.options.removes_acked);
+        if !head.options.removes_acked {
+            head.sweep = None;
+        }
     });
     stream.schedule_sweep(change.stamp);
     stream.count_change(watchers);
@@ -209,7 +211,10 @@ fn shorten_leases(change: &mut Change<'_>, target: &ConsumerRef, connection: u64
     let Some(mut stream) = change.keyspace.get_mut(&target.key) else { return };
     let Some(mut group) = stream.group_mut(&target.group) else { return };
     let Group { policy: Some(policy), pending, consumers, .. } = &mut *group else { return };
-    let Some(consumer) = consumers.find(&target.consumer).filter(|_| policy.options.close_wait_ms > 0) else {
+    if policy.options.close_wait_ms == 0 {
+        return;
+    }
+    let Some(consumer) = consumers.find(&target.consumer) else {
         return;
     };
     let end = change.stamp.plus_ms(policy.options.close_wait_ms);

@@ -10,10 +10,10 @@ use super::Change;
 use super::keys::remove;
 use super::version::open_accounts;
 use crate::keyspace::object::Object;
-use crate::queries::View;
 use crate::sizes::{steps_of_bytes, steps_of_records};
 use crate::snapshot::{dump_version, undump};
 use crate::stream::account::End;
+use crate::view::View;
 
 /// RENAME and RENAMENX. The key keeps its deadline.
 pub(super) fn rename(change: &mut Change<'_>, command: &Rename) -> Outcome {

@@ -1,4 +1,7 @@
 //! EXEC: all steps are applied at once, or none.
+//!
+//! [`run_steps`] is the only loop over the steps. A replica enters it from [`apply`]. If a step is a script, the leader enters it
+//! from [`crate::scripts`] instead, and replicas get only the writes.
 
 pub(crate) mod admission;
 pub(crate) mod evaluated;
@@ -10,12 +13,13 @@ use rivermark_types::versions;
 
 use super::Change;
 use crate::needs::access::Accesses;
-use crate::queries::{self, View};
+use crate::queries;
 use crate::sizes::steps_of_bytes;
+use crate::view::View;
 
 /// Runs the steps, unless a watched key has changed or a stream is too full for them.
 pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
-    if !transaction.watches.iter().all(|(key, version)| change.keyspace.is_unchanged(key, *version)) {
+    if has_changed_watch(change, transaction) {
         return Ok(Outcome::WatchFailed);
     }
     if change.version() >= versions::WHOLE_REFUSALS
@@ -26,7 +30,30 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
     apply_admitted(change, transaction)
 }
 
+/// Whether a watched key has changed or expired.
+pub(crate) fn has_changed_watch(change: &Change<'_>, transaction: &Transaction) -> bool {
+    transaction.watches.iter().any(|(key, version)| {
+        let has_expired = change.keyspace.object(key).is_some_and(|object| !object.is_alive_at(change.stamp));
+        has_expired || !change.keyspace.is_unchanged(key, *version)
+    })
+}
+
 /// Runs the steps in order. As in Redis, one that is refused for a mistake does not stop the ones after it.
+pub(crate) fn run_steps<E>(
+    change: &mut Change<'_>,
+    steps: &[Step],
+    mut run_step: impl FnMut(&mut Change<'_>, &Step) -> Result<Outcome, E>,
+) -> Result<Vec<Outcome>, E> {
+    let first_effect = change.effects.position();
+    let mut outcomes = Vec::with_capacity(steps.len());
+    for (number, step) in steps.iter().enumerate() {
+        outcomes.push(run_step(change, step).inspect_err(|_| change.context.note_failed_step(Some(number)))?);
+    }
+    change.effects.end_transaction(first_effect, change.keyspace);
+    Ok(outcomes)
+}
+
+/// Runs the steps of a transaction that can no longer be refused.
 pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
     let import = transaction.steps.first().and_then(Step::import);
     // The first shard of a transaction may have accepted it just before a promotion.
@@ -38,38 +65,34 @@ pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction)
     }
     change.is_import = import.is_some();
     change.is_admitted = change.version() >= versions::WHOLE_REFUSALS;
-    let first_effect = change.effects.position();
-    let context = change.context;
     let mut returned = 0;
-    let run = |step: &Step| match step {
+    let outcomes = run_steps(change, &transaction.steps, |change, step| match step {
         Step::Command(command) => super::apply(change, command),
-        Step::Query(query) => {
-            let mut tally = std::mem::take(change.tally);
-            change.view().count_lookups(query, &mut tally);
-            *change.tally = tally;
-            let view = change.view();
-            // Otherwise a few short requests could ask for any multiple of a large value.
-            if matches!(query, Query::Value(_) | Query::Strings(_) | Query::Combine(..)) {
-                if returned >= RANGE_BYTES_MAX {
-                    return Ok(Outcome::Rejected(Rejection::ReplyTooLarge));
-                }
-                returned += queries::estimate(&view, query);
-            }
-            queries::answer(&view, query)
-        }
-    };
-    let outcomes = transaction.steps.iter().map(run).enumerate();
-    let outcomes =
-        outcomes.map(|(step, outcome)| outcome.inspect_err(|_| context.note_failed_step(Some(step))));
-    let outcomes: Vec<_> = outcomes.collect::<BlobResult<_>>()?;
+        Step::Query(query) => answer(change, query, &mut returned),
+    })?;
     debug_assert!(
         !change.is_admitted || !outcomes.iter().any(Outcome::is_refused_for_load),
         "the admission must foresee this: {outcomes:?}"
     );
     change.is_admitted = false;
     change.is_import = false;
-    change.effects.end_transaction(first_effect, change.keyspace);
     Ok(Outcome::Transaction(outcomes))
+}
+
+/// Answers a step that only reads. `returned` adds up the bytes that the transaction has read from values.
+fn answer(change: &mut Change<'_>, query: &Query, returned: &mut usize) -> BlobResult<Outcome> {
+    let mut tally = std::mem::take(change.tally);
+    change.view().count_lookups(query, &mut tally);
+    *change.tally = tally;
+    let view = change.view();
+    // Otherwise a few short requests could ask for any multiple of a large value.
+    if matches!(query, Query::Value(_) | Query::Strings(_) | Query::Combine(..)) {
+        if *returned >= RANGE_BYTES_MAX {
+            return Ok(Outcome::Rejected(Rejection::ReplyTooLarge));
+        }
+        *returned += queries::estimate(&view, query);
+    }
+    queries::answer(&view, query)
 }
 
 pub(super) fn steps(view: &View<'_>, transaction: &Transaction) -> u64 {

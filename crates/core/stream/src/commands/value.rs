@@ -10,10 +10,10 @@ use rivermark_types::StreamKey;
 
 use super::Change;
 use crate::needs::access::Accesses;
-use crate::queries::View;
 use crate::sizes::steps_of_bytes;
 use crate::stream::entries::Span;
 use crate::value::Value;
+use crate::view::View;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &ValueCommand) -> BlobResult<Outcome> {
     let result = match &command.write {

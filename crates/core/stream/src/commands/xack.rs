@@ -4,8 +4,9 @@ use rivermark_commands::BlobResult;
 use rivermark_commands::command::XAck;
 use rivermark_commands::outcome::Outcome;
 
+use super::Change;
 use super::queue::retention::remove_if_acked;
-use super::{Change, integer};
+use crate::queries::integer;
 
 /// Removes pending entries and returns how many there were. A missing key or group has none.
 pub(super) fn apply(change: &mut Change<'_>, command: &XAck) -> BlobResult<Outcome> {

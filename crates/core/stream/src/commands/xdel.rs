@@ -4,7 +4,8 @@ use rivermark_commands::BlobResult;
 use rivermark_commands::command::XDel;
 use rivermark_commands::outcome::Outcome;
 
-use super::{Change, integer};
+use super::Change;
+use crate::queries::integer;
 
 /// Deletes entries or cancels delayed ones, and returns how many there were. Their pending records stay and dangle.
 pub(super) fn apply(change: &mut Change<'_>, command: &XDel) -> BlobResult<Outcome> {

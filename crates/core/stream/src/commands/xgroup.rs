@@ -9,8 +9,9 @@ use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, versions};
 
 use super::queue::{create_with_default, import};
-use super::{Change, integer, unfinished};
+use super::{Change, unfinished};
 use crate::keyspace::StreamMut;
+use crate::queries::integer;
 use crate::stream::Stream;
 use crate::stream::account::End;
 use crate::stream::consumer::Created;
@@ -70,8 +71,8 @@ pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> BlobResu
     drop(group);
     stream.set_cursor(&command.target.group, start, blobs)?;
     // Whoever sets the counter copies a group that is read elsewhere, as an import does. It has missed nothing here.
-    if let Some(mut group) =
-        stream.group_mut(&command.target.group).filter(|_| command.entries_read.is_some())
+    if let Some(mut group) = stream.group_mut(&command.target.group)
+        && command.entries_read.is_some()
         && let Some(counts) = &mut group.counts
     {
         counts.reset_missed();

@@ -7,8 +7,9 @@ use rivermark_commands::Effect;
 use rivermark_commands::command::{Force, NackDetails, NackMode, XNack};
 use rivermark_commands::outcome::{Outcome, Rejection};
 
+use super::Change;
 use super::queue::dead_letters::make_dead_letter;
-use super::{Change, integer};
+use crate::queries::integer;
 use crate::stream::entries::Finder;
 use crate::stream::pending::DELIVERY_COUNT_MAX;
 
@@ -43,7 +44,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
             false => None,
         };
         let mut group = stream.group_mut(&target.group).expect("the group was found above");
-        let order_key = order_key.filter(|_| group.pending.get(*id).is_none());
+        let order_key = if group.pending.get(*id).is_none() { order_key } else { None };
         let before = match group.pending.get(*id) {
             // Only an import, which uses FORCE, releases a queued entry.
             Some(record) if record.is_queued() && (group.policy.is_some() || !is_import) => {

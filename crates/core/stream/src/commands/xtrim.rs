@@ -6,7 +6,8 @@ use rivermark_commands::outcome::{Outcome, PartialTrim};
 use rivermark_types::limits::{LIGHT_STEPS_MAX, SLICE_ENTRIES};
 use rivermark_types::{EntryId, StreamKey};
 
-use super::{Change, integer, unfinished};
+use super::{Change, unfinished};
+use crate::queries::integer;
 use crate::stream::Stream;
 use crate::stream::trim::{Trimmed, Trimmer};
 

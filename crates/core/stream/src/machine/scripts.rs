@@ -18,8 +18,9 @@ use rivermark_types::limits::{BATCH_BYTES_MAX, BATCH_BYTES_TARGET, SCRIPT_OUTPUT
 use rivermark_types::{SLOT_COUNT, Slot, UnixMillis};
 
 use crate::bounds::contains;
-use crate::commands::transaction::evaluated;
+use crate::commands::transaction::{self, evaluated};
 use crate::commands::{self, Change};
+use crate::damage;
 use crate::machine::Machine;
 use crate::machine::decoded::DecodedBatch;
 use crate::queries;
@@ -51,6 +52,12 @@ impl From<ScriptLimit> for Abort {
 /// The shard as a script sees it.
 pub struct ScriptShard<'a, 'c> {
     change: &'a mut Change<'c>,
+    recording: &'a mut Recording,
+}
+
+/// What a script, or a transaction with scripts, has done so far.
+#[derive(Default)]
+struct Recording {
     writes: Vec<Command>,
     /// The writes and outcomes so far, to know their size.
     encoded: Vec<u8>,
@@ -65,6 +72,11 @@ impl ScriptShard<'_, '_> {
     /// Time stands still during a batch.
     pub fn now(&self) -> UnixMillis {
         self.change.stamp
+    }
+
+    /// The cluster version, as far as the shard's log has recorded it.
+    pub fn version(&self) -> u32 {
+        self.change.version()
     }
 
     /// Runs one call of a script.
@@ -82,13 +94,13 @@ impl ScriptShard<'_, '_> {
             if call.is_router_full && !call.ignores_maxmemory {
                 return Err(Abort::Refused(Rejection::OutOfMemory));
             }
-            let counted = if call.ignores_maxmemory { 0 } else { self.memory_bytes as u64 };
+            let counted = if call.ignores_maxmemory { 0 } else { self.recording.memory_bytes as u64 };
             if let Some(shortage) = self.change.bounds.shortage(counted, self.now()) {
                 return Err(Abort::Refused(shortage));
             }
         }
         let outcome = self.apply(step)?;
-        let grown = self.change.memory_bytes().saturating_sub(self.memory_bytes);
+        let grown = self.change.memory_bytes().saturating_sub(self.recording.memory_bytes);
         if grown.max(outcome.bulk_bytes()) > memory_max {
             Err(ScriptLimit::Memory.into())
         } else {
@@ -105,12 +117,12 @@ impl ScriptShard<'_, '_> {
         }
         for key in step.keys() {
             if !contains(slots, key.slot()) {
-                let is_first = !self.has_used_key && call.keys.is_empty();
+                let is_first = !self.recording.has_used_key && call.keys.is_empty();
                 return Err(Abort::Refused(Rejection::ScriptCrossesShards {
                     first_key: is_first.then(|| key.detached()),
                 }));
             }
-            self.has_used_key = true;
+            self.recording.has_used_key = true;
         }
         Ok(())
     }
@@ -122,10 +134,10 @@ impl ScriptShard<'_, '_> {
                 if let Some(rejection) = self.change.queues.refusal(&command) {
                     return Err(Abort::Refused(rejection));
                 }
-                encode_command(&command, &mut self.encoded);
+                encode_command(&command, &mut self.recording.encoded);
                 self.check_output()?;
                 let outcome = commands::apply(self.change, &command);
-                self.writes.push(command);
+                self.recording.writes.push(command);
                 outcome
             }
         };
@@ -135,56 +147,63 @@ impl ScriptShard<'_, '_> {
         }
     }
 
-    /// Runs a script, or a transaction with scripts.
-    fn run(
-        &mut self,
-        route: &Route,
-        command: &Command,
-        interpreter: &mut dyn Interpret,
-    ) -> Result<Outcome, Abort> {
-        if let Some(rejection) = self.change.refusal(route, command) {
-            return Err(Abort::Refused(rejection));
+    /// Runs a step of a transaction.
+    fn run_step(&mut self, step: &Step, interpreter: &mut dyn Interpret) -> Result<Outcome, Abort> {
+        if let Step::Command(Command::Script(call)) = step {
+            return self.run_script(call, interpreter);
         }
-        if let Command::Script(call) = command {
-            let outcome = interpreter.run(call, self)?;
-            return self.counted(outcome);
-        }
-        let Command::Transaction(transaction) = command else { unreachable!("the command has a script") };
-        let is_expired = |key| self.change.keyspace.contains(key) && self.change.view().object(key).is_none();
-        if transaction
-            .watches
-            .iter()
-            .any(|(key, version)| is_expired(key) || !self.change.keyspace.is_unchanged(key, *version))
-        {
-            return Ok(Outcome::WatchFailed);
-        }
-        let mut outcomes = Vec::new();
-        for step in &transaction.steps {
-            let outcome = match step {
-                Step::Command(Command::Script(call)) => {
-                    let outcome = interpreter.run(call, self)?;
-                    self.scripts += 1;
-                    outcome
-                }
-                Step::Command(_) | Step::Query(_) => self.apply(step.clone())?,
-            };
-            outcomes.push(self.counted(outcome)?);
-        }
-        Ok(Outcome::Transaction(outcomes))
+        let outcome = self.apply(step.clone())?;
+        self.counted(outcome)
+    }
+
+    fn run_script(&mut self, call: &ScriptCall, interpreter: &mut dyn Interpret) -> Result<Outcome, Abort> {
+        let outcome = interpreter.run(call, self)?;
+        self.recording.scripts += 1;
+        self.counted(outcome)
     }
 
     fn counted(&mut self, outcome: Outcome) -> Result<Outcome, Abort> {
-        encode_outcome(&outcome, &mut self.encoded);
+        encode_outcome(&outcome, &mut self.recording.encoded);
         self.check_output().map(|()| outcome)
     }
 
     fn check_output(&self) -> Result<(), Abort> {
-        if self.encoded.len() > SCRIPT_OUTPUT_BYTES_MAX { Err(ScriptLimit::Output.into()) } else { Ok(()) }
+        if self.recording.encoded.len() > SCRIPT_OUTPUT_BYTES_MAX {
+            Err(ScriptLimit::Output.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether this is the first script of its command. The scripts of a transaction share one limit of time.
     pub fn is_first_script(&self) -> bool {
-        self.scripts == 0
+        self.recording.scripts == 0
+    }
+}
+
+impl Recording {
+    /// Runs a script, or a transaction with scripts.
+    fn run(
+        &mut self,
+        change: &mut Change<'_>,
+        route: &Route,
+        command: &Command,
+        interpreter: &mut dyn Interpret,
+    ) -> Result<Outcome, Abort> {
+        if let Some(rejection) = change.refusal(route, command) {
+            return Err(Abort::Refused(rejection));
+        }
+        if let Command::Script(call) = command {
+            return ScriptShard { change, recording: self }.run_script(call, interpreter);
+        }
+        let Command::Transaction(whole) = command else { unreachable!("the command has a script") };
+        if transaction::has_changed_watch(change, whole) {
+            return Ok(Outcome::WatchFailed);
+        }
+        let outcomes = transaction::run_steps(change, &whole.steps, |change, step| {
+            ScriptShard { change, recording: self }.run_step(step, interpreter)
+        })?;
+        Ok(Outcome::Transaction(outcomes))
     }
 }
 
@@ -214,17 +233,10 @@ impl Evaluation<'_> {
         if !is_first && !self.has_capacity() || self.is_tainted {
             return Ok(Outcome::Rejected(Rejection::Skipped));
         }
-        let memory_bytes = change.memory_bytes();
-        let mut shard = ScriptShard {
-            change,
-            writes: Vec::new(),
-            encoded: Vec::new(),
-            memory_bytes,
-            has_used_key: false,
-            scripts: 0,
-        };
-        let result = shard.run(self.decoded.route(index), &self.decoded.commands[index], self.interpreter);
-        let ScriptShard { writes, encoded, .. } = shard;
+        let mut recording = Recording { memory_bytes: change.memory_bytes(), ..Recording::default() };
+        let result =
+            recording.run(change, self.decoded.route(index), &self.decoded.commands[index], self.interpreter);
+        let Recording { writes, encoded, .. } = recording;
         let position = self.machine.position;
         let rejection = match result {
             Ok(outcome) if self.fits(encoded.len()) => {
@@ -263,9 +275,10 @@ impl Evaluation<'_> {
     fn damage(&self, missing: MissingBlob, blobs: &dyn Blobs) -> BlobResult<Rejection> {
         let is_lost = self.unreadable.is_lost(missing)?;
         let neighbours = if is_lost { &self.unreadable.lost } else { &self.unreadable.suspected };
-        let locations = self.machine.locate_around(missing.0, neighbours, blobs);
-        let lost =
-            locations.iter().find(|location| is_lost || self.machine.recorded_range(location).is_some());
+        let locations = damage::locate_around(self.machine, missing.0, neighbours, blobs);
+        let lost = locations
+            .iter()
+            .find(|location| is_lost || damage::recorded_range(self.machine, location).is_some());
         Ok(lost.map_or(Rejection::Skipped, |lost| Rejection::EntriesDamaged(lost.first, lost.last)))
     }
 }

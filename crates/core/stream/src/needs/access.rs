@@ -13,11 +13,10 @@ use rivermark_commands::{Command, Fields};
 use rivermark_types::limits::LIGHT_STEPS_MAX;
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
-use crate::needs::is_cold;
-use crate::queries::View;
 use crate::queues::Due;
 use crate::stream::entries::Span;
 use crate::stream::{Stream, listpack};
+use crate::view::View;
 
 /// A longer queue in the inbox is not examined.
 const QUEUED_BYTES_MAX: usize = 64 * 1024;
@@ -199,7 +198,7 @@ impl<'a> Accesses<'a> {
                     .get(&group.key)
                     .is_some_and(|stream| dead_letter(stream, &group.group).is_some())
             };
-            let is_cold = |key| view.keyspace.get(key).is_some_and(is_cold);
+            let is_cold = |key| view.keyspace.get(key).is_some_and(Stream::is_cold);
             if due.leases.iter().chain(&due.waits).any(may_give_up) || due.retention.iter().any(is_cold) {
                 return None;
             }
@@ -271,7 +270,7 @@ fn add_selection(stream: &Stream, access: &mut Access<'_>, view: &View<'_>) -> O
             candidates += group.pending.len() as u64;
             access.pending_reads.push((*name, PendingRead::OfGroup { from: EntryId::MIN, count: u64::MAX }));
         }
-        if candidates > SELECTABLE_MAX && is_cold(stream) {
+        if candidates > SELECTABLE_MAX && stream.is_cold() {
             return None;
         }
     }

@@ -11,6 +11,7 @@ use rivermark_commands::{
 };
 use rivermark_types::{BlobRef, SessionId, Stamp, StreamKey, versions};
 
+use crate::damage;
 use crate::machine::Machine;
 use crate::machine::decoded::DecodedBatch;
 use crate::stream::blob::Position;
@@ -26,47 +27,45 @@ struct DryRun<'a> {
     parts: Vec<Option<Part>>,
 }
 
-impl Machine {
-    /// See [`rivermark_commands::Tiered::dry_run`].
-    pub(crate) fn dry_run(
-        &self,
-        payload: &Bytes,
-        earlier: &[InFlight],
-        unreadable: &Unreadable,
-        blobs: &dyn Blobs,
-    ) -> BlobResult<Option<Substitute>> {
-        let Ok(Batch { stamp, parts }) = Batch::decode(payload) else { return Ok(None) };
-        let mut base = self.clone();
-        base.keyspace.is_scratch = true;
-        for batch in earlier.iter().flat_map(|earlier| Batch::decode(&earlier.payload)) {
-            if let Err(missing) = base.try_unless_attach(&batch, blobs) {
-                // The payload will wait behind an amendment anyway.
-                return unreadable.is_lost(missing).map(|_| None);
-            }
+/// See [`rivermark_commands::Tiered::dry_run`].
+pub(crate) fn dry_run(
+    machine: &Machine,
+    payload: &Bytes,
+    earlier: &[InFlight],
+    unreadable: &Unreadable,
+    blobs: &dyn Blobs,
+) -> BlobResult<Option<Substitute>> {
+    let Ok(Batch { stamp, parts }) = Batch::decode(payload) else { return Ok(None) };
+    let mut base = machine.clone();
+    base.keyspace.is_scratch = true;
+    for batch in earlier.iter().flat_map(|earlier| Batch::decode(&earlier.payload)) {
+        if let Err(missing) = try_unless_attach(&mut base, &batch, blobs) {
+            // The payload will wait behind an amendment anyway.
+            return unreadable.is_lost(missing).map(|_| None);
         }
-        let parts = parts.into_iter().map(Some).collect();
-        let mut run = DryRun { base, unreadable, blobs, records: BTreeMap::new(), stamp, parts };
-        let mut is_changed = false;
-        while let Some((missing, position)) = run.attempt()
-            && run.avoid(missing, position)?
-        {
-            is_changed = true;
-        }
-        Ok(is_changed.then(|| Substitute {
-            record: run.record().as_ref().map(Batch::encode),
-            stamp,
-            parts: run.parts,
-        }))
     }
+    let parts = parts.into_iter().map(Some).collect();
+    let mut run = DryRun { base, unreadable, blobs, records: BTreeMap::new(), stamp, parts };
+    let mut is_changed = false;
+    while let Some((missing, position)) = run.attempt()
+        && run.avoid(missing, position)?
+    {
+        is_changed = true;
+    }
+    Ok(is_changed.then(|| Substitute {
+        record: run.record().as_ref().map(Batch::encode),
+        stamp,
+        parts: run.parts,
+    }))
+}
 
-    /// Only the applier can get a slot image.
-    fn try_unless_attach(&mut self, batch: &Batch, blobs: &dyn Blobs) -> BlobResult<()> {
-        let decoded = DecodedBatch::new(batch);
-        if self.missing_for(decoded.with_migration()).is_none() {
-            self.apply_decoded(&decoded, blobs)?;
-        }
-        Ok(())
+/// Only the applier can get a slot image.
+fn try_unless_attach(machine: &mut Machine, batch: &Batch, blobs: &dyn Blobs) -> BlobResult<()> {
+    let decoded = DecodedBatch::new(batch);
+    if machine.missing_for(decoded.with_migration()).is_none() {
+        machine.apply_decoded(&decoded, blobs)?;
     }
+    Ok(())
 }
 
 impl DryRun<'_> {
@@ -84,7 +83,8 @@ impl DryRun<'_> {
         let mut machine = self.base.clone();
         let parts = self.parts.iter().flatten().cloned().collect();
         let mut batches = self.record().into_iter().chain([Batch { stamp: self.stamp, parts }]);
-        let missing = batches.try_for_each(|batch| machine.try_unless_attach(&batch, self.blobs)).err()?;
+        let missing =
+            batches.try_for_each(|batch| try_unless_attach(&mut machine, &batch, self.blobs)).err()?;
         Some((missing, machine.torn_at))
     }
 
@@ -96,8 +96,8 @@ impl DryRun<'_> {
         let neighbours = if is_lost { &self.unreadable.lost } else { &self.unreadable.suspected };
         let locations = self.locate(missing.0, neighbours, command.as_ref());
         // A leader that has restarted cannot find that out again while a replica is down.
-        let is_lost =
-            is_lost || locations.iter().any(|location| self.base.recorded_range(location).is_some());
+        let is_lost = is_lost
+            || locations.iter().any(|location| damage::recorded_range(&self.base, location).is_some());
         if locations.iter().filter(|location| self.add_record(location, is_lost)).count() > 0 {
             return Ok(true);
         }
@@ -108,7 +108,7 @@ impl DryRun<'_> {
             return Ok(false);
         }
         self.parts[part] =
-            self.parts[part].as_ref().filter(|_| is_lost).map(|part| replaced(part, at, &command));
+            if is_lost { self.parts[part].as_ref().map(|part| replaced(part, at, &command)) } else { None };
         self.defer_scripts_behind(part, at);
         Ok(true)
     }
@@ -146,14 +146,17 @@ impl DryRun<'_> {
         command: Option<&Command>,
     ) -> Vec<BlobLocation> {
         let own = self.base.excerpt(command.into_iter().flat_map(Command::keys));
-        let found = own.locate_around(blob, neighbours, self.blobs);
-        if found.is_empty() { self.base.locate_around(blob, neighbours, self.blobs) } else { found }
+        let found = damage::locate_around(&own, blob, neighbours, self.blobs);
+        if found.is_empty() { damage::locate_around(&self.base, blob, neighbours, self.blobs) } else { found }
     }
 
     /// Returns false if the stream has all that it can be told.
     fn add_record(&mut self, BlobLocation { key, first, last }: &BlobLocation, is_lost: bool) -> bool {
         let version = self.base.version();
-        let Some(stream) = self.base.keyspace.get(key).filter(|_| version >= versions::QUEUES) else {
+        if version < versions::QUEUES {
+            return false;
+        }
+        let Some(stream) = self.base.keyspace.get(key) else {
             return false;
         };
         let earlier = self.records.get(key);

@@ -11,7 +11,6 @@ use rivermark_types::limits::{
 use rivermark_types::{BlobRef, EntryId, GroupName};
 
 use super::access::{Access, PendingRead};
-use crate::queries::View;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::block::Block;
@@ -20,6 +19,7 @@ use crate::stream::group::Group;
 use crate::stream::row::Row;
 use crate::stream::section::ROW_BYTES;
 use crate::stream::trim::{lowest_cursor, removed_max};
+use crate::view::View;
 
 /// How far apart the trims of a batch may end. All between is fetched, though much may be dropped unread. This many is more than
 /// a batch can add.

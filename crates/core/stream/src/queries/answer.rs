@@ -1,68 +1,20 @@
-//! The read-only view of a shard, and the dispatch of queries.
+//! The dispatch of queries.
 
-use rivermark_commands::command::{Acknowledgement, Settings};
+use rivermark_commands::BlobResult;
+use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
 use rivermark_commands::table;
-use rivermark_commands::{BlobResult, Blobs, Tally};
-use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
+use rivermark_types::KeyPosition;
 
 use super::{dump, keys, policy, size, value, xinfo, xpending, xrange, xrangebyscore, xread};
-use crate::bounds::Bounds;
-use crate::commands::integer;
-use crate::keyspace::Keyspace;
 use crate::keyspace::object::{ObjectRef, wrong_type};
-use crate::migration::MigrationState;
 use crate::needs::access::Accesses;
-use crate::outbox::CrossShardState;
-use crate::queues::QueueState;
+use crate::queries::integer;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
-use crate::value::Value;
-
-/// The shard at one moment. Keys whose deadline has been reached are missing.
-pub(crate) struct View<'a> {
-    pub keyspace: &'a Keyspace,
-    pub cross_shard: &'a CrossShardState,
-    pub queues: &'a QueueState,
-    pub bounds: &'a Bounds,
-    pub migration: &'a MigrationState,
-    pub settings: &'a Settings,
-    pub blobs: &'a dyn Blobs,
-    pub now: UnixMillis,
-    pub source: QuerySource,
-}
-
-/// Where a query comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum QuerySource {
-    /// From a client. Only this replica answers it.
-    Client,
-    /// From a transaction. Every replica answers it, so the answer must follow from the replicated state
-    /// alone, which includes the cluster's version.
-    Transaction { version: u32 },
-}
-
-impl<'a> View<'a> {
-    pub fn get(&self, key: &StreamKey) -> Option<&'a Stream> {
-        self.keyspace.get(key).filter(|stream| ObjectRef::Stream(stream).is_alive_at(self.now))
-    }
-
-    pub fn object(&self, key: &StreamKey) -> Option<ObjectRef<'a>> {
-        self.keyspace.object(key).filter(|object| object.is_alive_at(self.now))
-    }
-
-    pub fn value(&self, key: &StreamKey) -> Option<&'a Value> {
-        self.keyspace.value(key).filter(|value| ObjectRef::Value(value).is_alive_at(self.now))
-    }
-
-    pub fn count_lookups(&self, query: &Query, tally: &mut Tally) {
-        for key in query.keys().filter(|_| query.counts_lookups()) {
-            tally.count_lookup(self.object(key).is_some());
-        }
-    }
-}
+use crate::view::View;
 
 pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome> {
     if view.keyspace.has_values() && query.needs_streams() {
@@ -129,7 +81,6 @@ table! {
             accesses.on(key).reads_everything = true;
         Query::GroupsExist(it) => Ok(xread::groups_exist(view, it, Acknowledgement::Explicit)), 0, ();
         Query::GroupsAllowNoAck(it) => Ok(xread::groups_exist(view, it, Acknowledgement::Implicit)), 0, ();
-        Query::TryTrim(_) => Ok(Outcome::Nil), 0, ();
         Query::Value(it) => Ok(value::answer(view, it).unwrap_or_else(Outcome::Rejected)), value::estimate(view, it), ();
         Query::Strings(keys) => Ok(value::strings(view, keys)), value::estimate_strings(view, keys), ();
         Query::Combine(it, reply) =>

@@ -6,11 +6,11 @@ use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_types::limits::RESTORE_PAYLOAD_BYTES_MAX;
 use rivermark_types::{StreamKey, versions};
 
-use super::{QuerySource, View};
 use crate::keyspace::object::Object;
 use crate::snapshot::dump;
 use crate::snapshot::undump;
 use crate::stream::blob::BlobContext;
+use crate::view::{QuerySource, View};
 
 /// The stream or the value as bytes for RESTORE. It is rejected if RESTORE would not accept that many.
 pub(super) fn answer(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {

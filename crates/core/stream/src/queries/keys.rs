@@ -6,10 +6,10 @@ use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::DATABASES;
 use rivermark_types::{DatabaseIndex, KeyPosition, Slot, Stamp, StreamKey};
 
-use super::{QuerySource, View};
-use crate::commands::integer;
 use crate::keyspace::object::ObjectRef;
+use crate::queries::integer;
 use crate::sizes;
+use crate::view::{QuerySource, View};
 
 pub(super) fn exists(view: &View<'_>, keys: &[StreamKey]) -> Outcome {
     integer(keys.iter().filter(|key| view.object(key).is_some()).count() as u64)

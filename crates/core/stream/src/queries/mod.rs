@@ -12,4 +12,11 @@ mod xrange;
 mod xrangebyscore;
 mod xread;
 
-pub(crate) use answer::{QuerySource, View, access, answer, estimate};
+use rivermark_commands::Outcome;
+
+pub(crate) use self::answer::{access, answer, estimate};
+
+/// An integer outcome, saturating at `i64::MAX`.
+pub(crate) fn integer(count: u64) -> Outcome {
+    Outcome::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+}

@@ -6,10 +6,10 @@ use rivermark_commands::outcome::{
 };
 use rivermark_types::{GroupName, StreamKey};
 
-use super::View;
 use crate::stream::Stream;
 use crate::stream::group::Group;
 use crate::stream::progress::Progress;
+use crate::view::View;
 
 pub(super) fn answer(view: &View<'_>, key: &StreamKey, name: Option<&GroupName>) -> Outcome {
     let Some(stream) = view.get(key) else { return Outcome::Rejected(Rejection::NoSuchKey) };

@@ -5,11 +5,11 @@ use rivermark_commands::query::{ReadFrom, XRangeByScore, XRead};
 use rivermark_types::limits::{LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX};
 use rivermark_types::{GroupName, KeyPosition, StreamKey};
 
-use crate::queries::View;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
 use crate::stream::group::Group;
+use crate::view::View;
 
 /// The overhead of an entry in a response, besides its bytes in a block.
 const ENTRY_FRAME_BYTES: usize = 32;
@@ -106,9 +106,12 @@ pub(super) fn of_entries(view: &View<'_>, stream: &Stream, span: Span) -> usize 
     while left > 0
         && let Some(row) = rows.next()
     {
-        let Some(row) = row.ok().filter(|_| bytes <= LIGHT_ANSWERS_BYTES_MAX) else {
-            let rest = stream.entries.count_between(span.from, span.to, left as u64, view.blobs) as usize;
-            return bytes + rest * each(stream.entries.memory_bytes(), stream.length() as usize);
+        let row = match row {
+            Ok(row) if bytes <= LIGHT_ANSWERS_BYTES_MAX => row,
+            _ => {
+                let rest = stream.entries.count_between(span.from, span.to, left as u64, view.blobs) as usize;
+                return bytes + rest * each(stream.entries.memory_bytes(), stream.length() as usize);
+            }
         };
         let taken = left.min(row.live as usize);
         bytes += taken * each(row.bytes as usize, row.live as usize);

@@ -10,13 +10,13 @@ use rivermark_commands::value::{Combination, Extent, IndexRange, Selection, Valu
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::StreamKey;
 
-use super::View;
-use crate::commands::integer;
+use crate::queries::integer;
 use crate::sizes;
 use crate::value::collection::Collection;
 use crate::value::combination::combine;
 use crate::value::reply::ReplyBudget;
 use crate::value::{Value, substring};
+use crate::view::View;
 
 /// Matching a member against so many bytes of a pattern costs about as much as returning it.
 const PATTERN_BYTES_PER_COPY: usize = 64;

@@ -9,7 +9,6 @@ use rivermark_commands::query::{XInfoConsumers, XInfoStreamFull};
 use rivermark_types::limits::RANGE_BYTES_MAX;
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
-use super::View;
 use super::xpending::owner_name;
 use crate::keyspace::identity_of;
 use crate::keyspace::object::ObjectRef;
@@ -18,6 +17,7 @@ use crate::stream::entries::Span;
 use crate::stream::group::Group;
 use crate::stream::pending;
 use crate::stream::progress::Progress;
+use crate::view::View;
 
 pub(super) fn stream(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {
     let Some(stream) = view.get(key) else { return Ok(Outcome::Rejected(Rejection::NoSuchKey)) };
@@ -120,7 +120,10 @@ pub(super) fn identity(view: &View<'_>, key: &StreamKey) -> Outcome {
 }
 
 pub(super) fn count(view: &View<'_>, key: &StreamKey, start: EntryId, end: EntryId) -> BlobResult<u64> {
-    let Some(stream) = view.get(key).filter(|_| start <= end) else { return Ok(0) };
+    if start > end {
+        return Ok(0);
+    }
+    let Some(stream) = view.get(key) else { return Ok(0) };
     let after = |id| stream.entries.count_after_exactly(id, view.blobs);
     Ok(start.predecessor().map_or(Ok(stream.length()), after)? - after(end)?)
 }

@@ -5,9 +5,9 @@ use rivermark_commands::outcome::{Outcome, PendingEntry, PendingSummary as Summa
 use rivermark_commands::query::{PendingRange, PendingSummary};
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
-use super::View;
 use crate::stream::group::Group;
 use crate::stream::pending::PendingRecord;
+use crate::view::View;
 
 /// XPENDING without a range: how much is pending, and with which consumers.
 pub(super) fn summary(view: &View<'_>, query: &PendingSummary) -> Outcome {

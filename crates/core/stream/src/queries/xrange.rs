@@ -6,8 +6,8 @@ use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_types::limits::RANGE_BYTES_MAX;
 
-use super::View;
 use crate::stream::entries::Span;
+use crate::view::View;
 
 pub(super) fn answer(view: &View<'_>, query: &XRange) -> BlobResult<Outcome> {
     let Some(stream) = view.get(&query.key) else { return Ok(Outcome::Entries(Entries::default())) };

@@ -7,8 +7,8 @@ use rivermark_commands::query::XRangeByScore;
 use rivermark_types::limits::RANGE_BYTES_MAX;
 use rivermark_types::{Score, versions};
 
-use super::{QuerySource, View};
 use crate::stream::entries::ScoreRead;
+use crate::view::{QuerySource, View};
 
 /// Entries whose field has a score within the range.
 pub(super) fn answer(view: &View<'_>, query: &XRangeByScore) -> BlobResult<Outcome> {

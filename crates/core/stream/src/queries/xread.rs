@@ -8,9 +8,9 @@ use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{EntryId, StreamKey};
 
-use super::View;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
+use crate::view::View;
 
 /// Reads the entries above an id from each stream, and returns the ids after which to wait for more.
 pub(super) fn answer(view: &View<'_>, query: &XRead) -> BlobResult<Outcome> {

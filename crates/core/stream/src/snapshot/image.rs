@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rivermark_commands::Tiered;
 use rivermark_commands::command::Settings;
 use rivermark_commands::outcome::Losses;
 use rivermark_types::{BlobId, StreamKey, UnixMillis, versions};
@@ -65,7 +66,7 @@ impl Machine {
             migration: MigrationState { offered: None, ..self.migration.clone() },
             sharing: self.sharing.clone(),
             version: self.version,
-            last_blob: self.last_shared_blob(),
+            last_blob: self.last_blob(),
             time_epoch: self.time_epoch,
             position: self.position,
             losses: self.keyspace.losses.clone(),

@@ -11,6 +11,7 @@ use rivermark_types::limits::SECTION_BLOCKS_MAX;
 use rivermark_types::{BlobId, BlobRef};
 
 /// What a change of entries needs from the machine and its host.
+#[derive(Clone)]
 pub(crate) struct BlobContext<'a> {
     pub blobs: &'a dyn Blobs,
     pub last_id: Cell<BlobId>,
@@ -117,7 +118,9 @@ impl<T: Content> Blob<T> {
 
     /// Must be called wherever a cold blob would be read, and a fresh one is used without [`Self::get`].
     pub fn note_use(&self, blobs: &dyn Blobs) {
-        if let Some(content) = self.fresh().filter(|_| self.id <= blobs.last_in_snapshot()) {
+        if let Some(content) = self.fresh()
+            && self.id <= blobs.last_in_snapshot()
+        {
             blobs.note_fresh_use(self.reference(), &|| content.to_blob());
         }
     }

@@ -1,9 +1,7 @@
 //! The text of `cluster status` and `doctor`.
 
-use rivermark_control::health::Finding;
 use rivermark_control::health::doctor::DoctorReport;
-use rivermark_control::health::goal::describe_left;
-use rivermark_control::health::status::{ClusterStatus, NodeStatus, ShardStatus};
+use rivermark_inspect::status::{ClusterStatus, Finding, NodeStatus, ShardStatus, describe_left};
 use rivermark_output::human::{bytes, count, duration, utc};
 
 use crate::table::{Table, or_unknown};
@@ -92,7 +90,7 @@ fn nodes(status: &ClusterStatus) -> Table {
     Table::new(header, 4, status.nodes.iter().map(cells))
 }
 
-/// Nodes of earlier releases have no row.
+/// A node that has not answered has no row.
 fn storage(status: &ClusterStatus) -> Table {
     let rows = status.nodes.iter().filter_map(|node| {
         let [memory, hits, disk, full_in] = rivermark_console::describe_storage(&node.storage?)

@@ -5,9 +5,7 @@ use std::time::Duration;
 use anyhow::bail;
 use rivermark_cluster::Command;
 use rivermark_cluster::{Departure, GoalChange, GoalRequest, NodeState, Shard, Topology};
-use rivermark_control::health::goal::describe_left;
-use rivermark_control::health::resharding::ShardState;
-use rivermark_control::health::status::{ClusterStatus, GoalStatus};
+use rivermark_inspect::status::{ClusterStatus, GoalStatus, ShardState, describe_left};
 use rivermark_output::say;
 use rivermark_raft::AdminClient;
 use rivermark_raft::check_upgrade_window;
@@ -85,7 +83,8 @@ impl GoalRunner<'_> {
     }
 
     async fn check(&self, status: &ClusterStatus, set_at: u64) -> anyhow::Result<Round> {
-        let replication = self.replication.filter(|_| !self.ends_at_removal).map(GoalChange::Replicate);
+        let replication =
+            if self.ends_at_removal { None } else { self.replication.map(GoalChange::Replicate) };
         let changes = || [self.change].into_iter().chain(replication);
         let is_left = |goal: &&GoalStatus| {
             changes().any(|change| is_pending(change, self.ends_at_removal, goal, status))

@@ -2,9 +2,8 @@
 
 use rivermark_cluster::preview::{Action, preview};
 use rivermark_cluster::{GoalChange, Topology};
-use rivermark_control::health::goal::{describe_left, statistics};
-use rivermark_control::health::resharding::name_slots;
-use rivermark_control::health::status::{ClusterStatus, GoalStatus};
+use rivermark_control::health::goal::statistics;
+use rivermark_inspect::status::{ClusterStatus, GoalStatus, describe_left, name_slots};
 use rivermark_output::{human, say};
 
 /// # Errors

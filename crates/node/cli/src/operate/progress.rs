@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rivermark_cluster::{GoalChange, Topology};
-use rivermark_control::health::goal::describe_left;
 use rivermark_control::health::shard_changes::SlotLayout;
-use rivermark_control::health::status::{ClusterStatus, GoalStatus};
+use rivermark_inspect::status::{ClusterStatus, GoalStatus, describe_left};
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 

@@ -10,9 +10,10 @@ use std::time::Duration;
 use anyhow::anyhow;
 use futures_util::future::join_all;
 use rivermark_config::Config;
-use rivermark_control::health::status::{ClusterStatus, LocalNodeInfo};
+use rivermark_control::health::status::LocalNodeInfo;
 use rivermark_control::startup::platform;
 use rivermark_input::ConnectionArguments;
+use rivermark_inspect::status::ClusterStatus;
 use rivermark_output::say_err;
 use rivermark_raft::{AdminClient, Dialer, TcpDialer};
 use rivermark_server::security::secret::ClusterSecret;
@@ -74,7 +75,8 @@ async fn warn_of_unreachable(status: &ClusterStatus) {
 
 fn dialer(credentials: Option<Config>) -> anyhow::Result<Arc<dyn Dialer>> {
     let Some(config) = credentials else { return Ok(Arc::new(TcpDialer)) };
-    let certificates = Certificates::load(&config)?.filter(|_| config.tls_cluster);
+    let loaded = Certificates::load(&config)?;
+    let certificates = if config.tls_cluster { loaded } else { None };
     Ok(platform::dialer(certificates.as_ref(), ClusterSecret::of(&config)?.as_ref()))
 }
 

@@ -27,7 +27,7 @@ pub async fn to_selection(client: &Client, change: &PolicyChange, is_given: bool
     Ok(())
 }
 
-/// There are no warnings if the user may not read entries, or the node is of an earlier release.
+/// There are no warnings if the user may not read entries.
 pub async fn trial(client: &Client, request: Option<TrialRequest>) -> Vec<TrialWarning> {
     let Some(request) = request else { return Vec::new() };
     client.ask(&request.path()).await.unwrap_or_default()

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use rivermark_inspect::status::{ClusterStatus, Finding, ShardStatus};
 use rivermark_output::human;
 use rivermark_wire::peer::{NodeStatus, Workload};
-
-use crate::health::Finding;
-use crate::health::status::{ClusterStatus, ShardStatus};
 
 /// A node that uses this much of its CPU limit is CPU-bound.
 const CPU_BOUND_PERCENT: u64 = 80;
@@ -148,7 +146,7 @@ mod tests {
 
     use super::*;
     use crate::health::checks::tests::status;
-    use crate::health::status::GoalStatus;
+    use rivermark_inspect::status::GoalStatus;
     use rivermark_wire::peer::NodeUsage;
 
     /// Three nodes that hold all shards. Node 1 leads them.

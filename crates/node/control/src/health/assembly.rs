@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_cluster::{Node, NodeState, Topology};
+use rivermark_inspect::status::{ClusterStatus, Health, RouterStatus, ShardStatus};
 use rivermark_types::{NodeId, UnixMillis};
 use rivermark_wire::peer::ReplicaStatus;
 use rivermark_wire::peer::{NodeStatus, Router};
 
-use crate::health::Health;
 use crate::health::checks::{copies, unfinished_upgrade, zones};
 use crate::health::shard_status::shard_statuses;
-use crate::health::standby::{StandbyStatus, suspension_hint};
-use crate::health::status::{ClusterStatus, RouterStatus, ShardStatus};
+use crate::health::standby;
+use crate::health::standby::suspension_hint;
 
 pub(super) fn assemble(
     topology: &Topology,
@@ -23,8 +23,8 @@ pub(super) fn assemble(
         topology.nodes().values().map(|node| node_status(topology, node, answer(node), &shards)).collect();
     let replication = topology.replication() as u32;
     let latest = latest_replicas(responses);
-    let standby = StandbyStatus::of(topology, &latest);
-    let suspension = standby.as_ref().map(StandbyStatus::hint).or_else(|| suspension_hint(&latest));
+    let standby = standby::status(topology, &latest);
+    let suspension = standby.as_ref().map(standby::hint).or_else(|| suspension_hint(&latest));
     ClusterStatus {
         cluster_id: topology.cluster_id().map_or_else(String::new, |id| format!("{id:032x}")),
         epoch: topology.epoch(),

@@ -13,19 +13,18 @@ pub(crate) mod zones;
 use std::collections::BTreeSet;
 
 use rivermark_cluster::Topology;
+use rivermark_inspect::status::{ClusterStatus, Finding, Health, ReplicaReport, ShardStatus};
 use rivermark_types::{ShardId, versions};
 use rivermark_wire::peer::{LostFile, NodeStatus, OtherCluster};
 
 pub use self::redundancy::is_membership_settled;
 use self::replicas::HISTORY_DAMAGED;
-use crate::health::status::{ClusterStatus, ReplicaReport, ShardStatus};
-use crate::health::{Finding, Health};
 
 pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(|node| check_node(status, node)).collect();
     findings.extend(status.nodes.iter().flat_map(|node| pressure_findings(status, node.id)));
     findings.extend(status.has_unfinished_restore.then(unfinished_restore));
-    findings.extend(status.standby.as_ref().and_then(|standby| standby.finding()));
+    findings.extend(status.standby.as_ref().and_then(super::standby::finding));
     findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));
     findings.extend(redundancy::check_links(status));
     let versions: BTreeSet<&str> =
@@ -42,7 +41,7 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     findings.extend(active().flat_map(check_shard));
     findings.extend(active().filter_map(|shard| copies::check_shard(status, shard)));
     findings.extend(status.shards.iter().filter_map(copies::check_retired));
-    findings.extend(active().filter_map(|shard| time::check_shard(status, shard)));
+    findings.extend(active().filter_map(time::check_shard));
     findings.extend(zones::check(status));
     findings.retain(|finding| !goal::explains(status, finding));
     findings.extend(goal::check(status));
@@ -184,14 +183,14 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
         Finding::new(HISTORY_DAMAGED, format!("shard {} on node {node}: {failure}", shard.id), advice)
             .on(*node)
     }));
-    findings.extend(shard.waiting_dead_letters.iter().map(|waiting| waiting.finding()));
+    findings.extend(shard.waiting_dead_letters.iter().map(super::values::finding));
     findings.into_iter().map(|finding| finding.of(shard.id)).collect()
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::health::resharding::ShardState;
+    use rivermark_inspect::status::ShardState;
     use rivermark_wire::peer::ResourcePressure;
     use rivermark_wire::peer::StorageStatus;
 

@@ -1,15 +1,15 @@
 //! Examines the cluster: collects the findings of the status, and compares the replicas of each shard.
 
 use futures_util::future::join_all;
+use rivermark_inspect::status::{Finding, active_shards};
 use rivermark_raft::Comparison;
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_types::LogIndex;
 use serde::{Deserialize, Serialize};
 
+use crate::health::advice;
 use crate::health::monitor::HealthMonitor;
-use crate::health::resharding::active_shards;
 use crate::health::workload::workloads;
-use crate::health::{Finding, advice};
 
 /// The output of `GET /v1/doctor` and `rivermark doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 use rivermark_console::backend::Event;
+use rivermark_inspect::status::ClusterStatus;
 use rivermark_server::process::clock::unix_ms;
 
 use crate::health::shard_changes::SlotLayout;
-use crate::health::status::ClusterStatus;
 
 const EVENTS_MAX: usize = 1_000;
 const EVENT_AGE_MS_MAX: u64 = 7 * 24 * 60 * 60_000;
@@ -112,7 +112,9 @@ fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
             .shards
             .iter()
             .any(|old| old.id == shard.id && old.state.is_active() && old.leader != shard.leader);
-        if let Some(leader) = shard.leader.filter(|_| has_changed) {
+        if let Some(leader) = shard.leader
+            && has_changed
+        {
             changes.push(format!("node {leader} became leader of shard {}", shard.id));
         }
     }

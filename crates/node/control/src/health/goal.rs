@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_cluster::Topology;
 use rivermark_cluster::planner::{NodeStatistics, Plan, ShardStatistics, Size, Statistics};
-use rivermark_output::human;
+use rivermark_inspect::status::{ClusterStatus, GoalStatus, ReplicaReport, ShardStatus};
 use rivermark_raft::TIME_AHEAD_MAX_MS;
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ShardId};
@@ -12,7 +12,6 @@ use rivermark_wire::peer::NodeStatus;
 use tokio::time::Instant;
 
 use crate::health::checks::is_membership_settled;
-use crate::health::status::{ClusterStatus, GoalStatus, ReplicaReport, ShardStatus};
 
 /// What is left of the topology's goal.
 pub fn progress(topology: &Topology, plan: &Plan, nodes: &[NodeStatus]) -> GoalStatus {
@@ -56,25 +55,6 @@ fn describe(topology: &Topology, plan: &Plan) -> String {
     }
 }
 
-/// For people: `12 steps left, 3.0 GB to copy, about 50 s`.
-pub fn describe_left(goal: &GoalStatus) -> String {
-    let steps = if goal.steps_left == 1 {
-        "1 step".to_owned()
-    } else {
-        format!("{} steps", human::count(goal.steps_left))
-    };
-    let time = human::duration(goal.seconds_left.max(1).saturating_mul(1000));
-    let has_estimate = goal.blockers.is_empty() && goal.steps_left > 0;
-    let time = if has_estimate { format!(", about {time}") } else { String::new() };
-    let bytes = if goal.bytes_left > 0 {
-        format!(", {} to copy", human::bytes(goal.bytes_left))
-    } else {
-        String::new()
-    };
-    format!("{steps} left{bytes}{time}")
-}
-
-/// Also works with the status of an earlier release, which has no sizes and no memberships.
 pub fn statistics(status: &ClusterStatus) -> Statistics {
     let up = status.nodes.iter().filter(|node| node.reachable);
     Statistics {
@@ -164,17 +144,6 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-
-    #[test]
-    fn bytes_and_time_are_named_only_if_there_are_any() {
-        let left = |(steps_left, bytes_left)| {
-            describe_left(&GoalStatus { steps_left, bytes_left, seconds_left: 50, ..GoalStatus::default() })
-        };
-        assert_eq!(
-            [(12, 3_000_000_000), (1, 0), (0, 0)].map(left),
-            ["12 steps left, 3.0 GB to copy, about 50 s", "1 step left, about 50 s", "0 steps left"]
-        );
-    }
 
     #[test]
     fn a_shard_is_leaderless_since_it_was_first_seen_so() {

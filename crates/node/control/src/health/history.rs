@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rivermark_inspect::status::{ClusterStatus, Finding, GoalStatus, Health};
 use tokio::time::Instant;
 
 use crate::health::checks::check_health;
-use crate::health::status::{ClusterStatus, GoalStatus};
-use crate::health::{Finding, Health};
 
 const LOG_TARGET: &str = "rivermark_server::health::history";
 /// The time between health checks.

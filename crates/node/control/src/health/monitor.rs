@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rivermark_cluster::planner::{self, Absences, Plan};
 use rivermark_cluster::{Adoption, Topology};
 use rivermark_config::{Config, GoalFile, Role};
+use rivermark_inspect::status::{ClusterStatus, Finding};
 use rivermark_raft::{ReplicaStatus, TIME_AHEAD_MAX_MS, offload};
 use rivermark_server::clients::Clients;
 use rivermark_server::cluster::handle::ClusterHandle;
@@ -28,7 +29,6 @@ use rivermark_wire::peer::{NodeStatus, NodeUsage, ResourcePressure, Router, Stat
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::health::Finding;
 use crate::health::absences::AbsenceTracker;
 use crate::health::assembly::{all_routers, assemble};
 use crate::health::checks::clients::{self, ClientHints};
@@ -40,7 +40,7 @@ use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
 use crate::health::replica_report::replica_to_wire;
 use crate::health::routers::Routers;
 use crate::health::standby;
-use crate::health::status::{ClusterStatus, LocalNodeInfo};
+use crate::health::status::LocalNodeInfo;
 use crate::health::workload::shard_loads;
 
 const LOG_TARGET: &str = "rivermark_server::health::monitor";
@@ -135,7 +135,7 @@ impl HealthMonitor {
 
     /// ACL SETUSER may have set a password since the node started.
     pub(super) fn ignored_password(&self) -> Option<String> {
-        self.config.ignored_password().filter(|_| is_default_open(&self.cluster.topology()))
+        if is_default_open(&self.cluster.topology()) { self.config.ignored_password() } else { None }
     }
 
     fn has_password(&self) -> bool {
@@ -340,7 +340,10 @@ impl HealthMonitor {
         if id == self.cluster.id() {
             return Some(self.local(request.wants_workloads));
         }
-        let channel = self.cluster.raft.peers().control(id).filter(|_| !self.cluster.raft.is_foreign(id))?;
+        if self.cluster.raft.is_foreign(id) {
+            return None;
+        }
+        let channel = self.cluster.raft.peers().control(id)?;
         let answer =
             tokio::time::timeout(timeout, PeerClient::new(channel).status(request)).await.ok()?.ok()?;
         // The address may belong to another node by now.

@@ -6,9 +6,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use rivermark_inspect::status::Finding;
 use rivermark_wire::peer::ResourcePressure;
-
-use crate::health::Finding;
 
 /// Out of step with the 100 ms period of container CPU quotas, so that throttling shows. Each sample therefore wakes an
 /// idle node.
@@ -65,7 +64,7 @@ pub fn findings(own: &ResourcePressure, node: u64, others: &[ResourcePressure]) 
     };
     let short = |lacks: bool, what: &str| lacks.then(|| format!("node {node} is low on {what}"));
     let slow_files =
-        slow("disk", |of| of.disk_latency_ms).filter(|_| own.stalled_percent >= STALLED_PERCENT_MAX);
+        if own.stalled_percent >= STALLED_PERCENT_MAX { slow("disk", |of| of.disk_latency_ms) } else { None };
     let checks = [
         (
             "disk-slow",

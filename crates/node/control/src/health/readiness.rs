@@ -1,13 +1,13 @@
 //! The readiness check: whether clients may be sent to this node, and if not, why.
 
 use rivermark_config::{Config, Role};
+use rivermark_inspect::status::active_shards;
 use rivermark_raft::{RaftRole, ReplicaStatus};
 use rivermark_server::cluster::handle::{ClusterHandle, position};
 use rivermark_server::process::shutdown_signals::ShutdownSignals;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::health::LAG_READY_MAX;
-use crate::health::resharding::active_shards;
 use crate::health::status::role_name;
 
 /// Why clients should not be sent to this node yet; `None` if they may be.

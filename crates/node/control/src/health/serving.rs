@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rivermark_cluster::{Shard, Topology};
 use rivermark_config::{Config, Role};
+use rivermark_inspect::status::active_shards;
 use rivermark_raft::ReplicaError;
 use rivermark_router::Observation;
 use rivermark_server::clients::Clients;
@@ -20,7 +21,6 @@ use rivermark_server::process::shutdown_signals::ShutdownSignals;
 use tokio::time::Instant;
 
 use crate::health::readiness::{not_started_reason, replica_not_ready_reason, stall_reason};
-use crate::health::resharding::active_shards;
 
 const LOG_TARGET: &str = "rivermark_server::health::serving";
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

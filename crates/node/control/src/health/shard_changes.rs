@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 
 use rivermark_cluster::{SlotRange, SlotRanges, Topology};
-
-use crate::health::resharding::name_slots;
-use crate::health::status::ClusterStatus;
+use rivermark_inspect::status::{ClusterStatus, name_slots};
 
 /// The slots of every shard, by its id.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use rivermark_cluster::{Shard, Topology};
+use rivermark_inspect::status::{
+    Membership, ReplicaReport, ReplicaStall, ShardMembers, ShardSize, ShardState, ShardStatus,
+};
 use rivermark_types::{NodeId, ReplicaId};
 use rivermark_wire::peer::{self as wire, NodeStatus};
 
-use crate::health::resharding::ShardState;
-use crate::health::status::{Membership, ReplicaReport, ReplicaStall, ShardMembers, ShardSize, ShardStatus};
 use crate::health::values;
 
 type Responses = BTreeMap<NodeId, Option<NodeStatus>>;

@@ -2,34 +2,15 @@
 
 use rivermark_cluster::Topology;
 use rivermark_commands::command::Role;
+use rivermark_inspect::status::{Finding, StandbyStatus};
 use rivermark_output::{human, printable};
 use rivermark_raft::RaftNode;
 use rivermark_types::UnixMillis;
 use rivermark_wire::peer as wire;
-use serde::{Deserialize, Serialize};
-
-use crate::health::Finding;
 
 /// A follower reports five times a second, but a failover or its own restart takes some seconds.
 const SILENT_MS_MAX: u64 = 15_000;
 const AGE_MS_MAX: u64 = 30_000;
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StandbyStatus {
-    /// The address that the follower was given.
-    pub source: String,
-    pub source_cluster_id: String,
-    /// The follower's options that select keys. Empty if it copies all.
-    pub selection: String,
-    pub is_promoting: bool,
-    /// The copy has all writes that the source had acknowledged at this time of its clock. Absent while the copy is incomplete.
-    pub complete_at_ms: Option<u64>,
-    pub age_ms: Option<u64>,
-    /// How long ago the follower has reported. Absent if no replica of shard 0 answered.
-    pub follower_silent_ms: Option<u64>,
-    /// What keeps the follower from copying. Empty if nothing does.
-    pub problem: String,
-}
 
 /// `None` unless the cluster is a standby, and this node has a replica of shard 0.
 pub(crate) fn local_progress(raft: &RaftNode) -> Option<wire::CopyProgress> {
@@ -45,82 +26,83 @@ pub(crate) fn local_progress(raft: &RaftNode) -> Option<wire::CopyProgress> {
     })
 }
 
-impl StandbyStatus {
-    /// `latest` has the most advanced replica of each shard.
-    pub(super) fn of(topology: &Topology, latest: &[&wire::ReplicaStatus]) -> Option<Self> {
-        let standby = Some(topology.standby()).filter(|it| it.is_read_only())?;
-        let progress = latest.iter().find_map(|replica| replica.copy_progress.as_ref());
-        Some(Self {
-            source: standby.source.address.clone(),
-            source_cluster_id: standby.source.cluster_id.clone(),
-            selection: standby.source.selection.clone(),
-            is_promoting: standby.assigned.role == Role::Promoting,
-            complete_at_ms: progress.and_then(|it| it.complete_at_ms),
-            age_ms: progress.and_then(|it| it.age_ms),
-            follower_silent_ms: progress.map(|it| it.silent_ms),
-            problem: progress.map(|it| it.problem.clone()).unwrap_or_default(),
-        })
+/// `latest` has the most advanced replica of each shard.
+pub(super) fn status(topology: &Topology, latest: &[&wire::ReplicaStatus]) -> Option<StandbyStatus> {
+    let standby = topology.standby();
+    if !standby.is_read_only() {
+        return None;
     }
+    let progress = latest.iter().find_map(|replica| replica.copy_progress.as_ref());
+    Some(StandbyStatus {
+        source: standby.source.address.clone(),
+        source_cluster_id: standby.source.cluster_id.clone(),
+        selection: standby.source.selection.clone(),
+        is_promoting: standby.assigned.role == Role::Promoting,
+        complete_at_ms: progress.and_then(|it| it.complete_at_ms),
+        age_ms: progress.and_then(|it| it.age_ms),
+        follower_silent_ms: progress.map(|it| it.silent_ms),
+        problem: progress.map(|it| it.problem.clone()).unwrap_or_default(),
+    })
+}
 
-    pub(super) fn hint(&self) -> Finding {
-        let copy = match self.complete_at_ms.zip(self.age_ms) {
-            Some((at, age_ms)) => {
-                format!("complete up to {} UTC ({} old)", human::utc(at), human::duration(age_ms))
-            }
-            None if self.follower_silent_ms.is_none() => "of unknown age".to_owned(),
-            None => "incomplete".to_owned(),
-        };
-        let selection =
-            if self.selection.is_empty() { String::new() } else { format!(" ({})", self.selection) };
-        let what = format!("this cluster is a standby of {}{selection}, and its copy is {copy}", self.source);
-        Finding::new(
-            "standby",
-            what,
-            "it refuses writes, and its queues are suspended, until `rivermark promote`",
-        )
+pub(super) fn hint(status: &StandbyStatus) -> Finding {
+    let copy = match status.complete_at_ms.zip(status.age_ms) {
+        Some((at, age_ms)) => {
+            format!("complete up to {} UTC ({} old)", human::utc(at), human::duration(age_ms))
+        }
+        None if status.follower_silent_ms.is_none() => "of unknown age".to_owned(),
+        None => "incomplete".to_owned(),
+    };
+    let selection =
+        if status.selection.is_empty() { String::new() } else { format!(" ({})", status.selection) };
+    let what = format!("this cluster is a standby of {}{selection}, and its copy is {copy}", status.source);
+    Finding::new(
+        "standby",
+        what,
+        "it refuses writes, and its queues are suspended, until `rivermark promote`",
+    )
+}
+
+pub(super) fn finding(status: &StandbyStatus) -> Option<Finding> {
+    if status.is_promoting {
+        let advice = "if `rivermark promote` is no longer running, run it again";
+        return Some(Finding::new(
+            "promotion-unfinished",
+            "a promotion is unfinished, so the cluster refuses writes",
+            advice,
+        ));
     }
-
-    pub(super) fn finding(&self) -> Option<Finding> {
-        if self.is_promoting {
-            let advice = "if `rivermark promote` is no longer running, run it again";
-            return Some(Finding::new(
-                "promotion-unfinished",
-                "a promotion is unfinished, so the cluster refuses writes",
-                advice,
-            ));
+    let advice = |usual: &str| {
+        if status.problem.is_empty() {
+            usual.to_owned()
+        } else {
+            format!("the follower has reported: {}", status.problem)
         }
-        let advice = |usual: &str| {
-            if self.problem.is_empty() {
-                usual.to_owned()
-            } else {
-                format!("the follower has reported: {}", self.problem)
-            }
-        };
-        let Some(silent_ms) = self.follower_silent_ms else {
-            return Some(Finding::new(
-                "standby-behind",
-                "the age of the standby's copy is unknown",
-                "no replica of shard 0 answers: start the nodes that are down",
-            ));
-        };
-        if silent_ms > SILENT_MS_MAX {
-            let what = format!("the standby's follower has been silent for {}", human::duration(silent_ms));
-            let usual = "start `rivermark import --standby`, and read its output. If the source is lost, run `rivermark promote`";
-            return Some(Finding::new("follower-gone", what, advice(usual)));
-        }
-        let what = match self.age_ms {
-            None => "the standby's copy is incomplete".to_owned(),
-            Some(age_ms) if age_ms > AGE_MS_MAX => {
-                format!("the standby's copy is {} old", human::duration(age_ms))
-            }
-            Some(_) => return None,
-        };
-        Some(Finding::new(
+    };
+    let Some(silent_ms) = status.follower_silent_ms else {
+        return Some(Finding::new(
             "standby-behind",
-            what,
-            advice("the follower is copying, and its output shows the progress"),
-        ))
+            "the age of the standby's copy is unknown",
+            "no replica of shard 0 answers: start the nodes that are down",
+        ));
+    };
+    if silent_ms > SILENT_MS_MAX {
+        let what = format!("the standby's follower has been silent for {}", human::duration(silent_ms));
+        let usual = "start `rivermark import --standby`, and read its output. If the source is lost, run `rivermark promote`";
+        return Some(Finding::new("follower-gone", what, advice(usual)));
     }
+    let what = match status.age_ms {
+        None => "the standby's copy is incomplete".to_owned(),
+        Some(age_ms) if age_ms > AGE_MS_MAX => {
+            format!("the standby's copy is {} old", human::duration(age_ms))
+        }
+        Some(_) => return None,
+    };
+    Some(Finding::new(
+        "standby-behind",
+        what,
+        advice("the follower is copying, and its output shows the progress"),
+    ))
 }
 
 /// `latest` has the most advanced replica of each shard.
@@ -144,9 +126,12 @@ mod tests {
     #[test]
     fn a_standby_is_healthy_only_with_a_recent_copy_and_a_follower() {
         let kind = |age_ms, silent_ms| {
-            StandbyStatus { age_ms, follower_silent_ms: Some(silent_ms), ..StandbyStatus::default() }
-                .finding()
-                .map(|it| it.kind)
+            finding(&StandbyStatus {
+                age_ms,
+                follower_silent_ms: Some(silent_ms),
+                ..StandbyStatus::default()
+            })
+            .map(|it| it.kind)
         };
         assert_eq!(kind(Some(AGE_MS_MAX), SILENT_MS_MAX), None);
         assert_eq!(kind(Some(AGE_MS_MAX + 1), 0).as_deref(), Some("standby-behind"));
@@ -157,7 +142,7 @@ mod tests {
     #[test]
     fn without_shard_0_the_status_claims_nothing_about_the_copy() {
         let status = StandbyStatus::default();
-        for finding in [Some(status.hint()), status.finding()] {
+        for finding in [Some(hint(&status)), finding(&status)] {
             assert!(format!("{finding:?}").contains("unknown"), "{finding:?}");
         }
     }

@@ -9,6 +9,7 @@ mod streams;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
+use rivermark_inspect::status::{Health, active_shards};
 use rivermark_raft::RaftRole;
 use rivermark_raft_log::SyncTimes;
 use rivermark_server::clients::access::Reason;
@@ -19,9 +20,7 @@ use rivermark_shards::Counters;
 use rivermark_types::{ShardId, UnixMillis};
 
 use self::exposition::{Exposition, timestamp};
-use crate::health::Health;
 use crate::health::history::HealthHistory;
-use crate::health::resharding::active_shards;
 use crate::health::standby::local_progress;
 use crate::health::status::role_name;
 use crate::node::Node;

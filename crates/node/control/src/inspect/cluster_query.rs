@@ -11,9 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rivermark_cluster::Topology;
-use rivermark_console::backend::NodeLogs;
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::keys::{KeyListing, KeysRequest, ValuePage, ValueRequest};
+use rivermark_inspect::logs::NodeLogs;
 use rivermark_inspect::peek::{Detail, DetailRequest, DryRun, DryRunRequest};
 use rivermark_inspect::policy::{
     DeadLetters, DeadLettersRequest, PolicyReport, PolicyTarget, Removal, RemovalRequest, TrialRequest,
@@ -32,7 +32,6 @@ use rivermark_wire::peer::survey_client::SurveyClient;
 use rivermark_wire::peer::{Hello, SurveyRequest};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 use crate::inspect::clients;
@@ -331,14 +330,12 @@ impl ClusterQuery {
         }
         let no_response = || Status::unavailable("no answer");
         let cluster_id = cluster.topology().cluster_id().iter().flat_map(|id| id.to_be_bytes()).collect();
-        let mut request = Request::new(SurveyRequest {
+        let request = Request::new(SurveyRequest {
             hello: Some(Hello { from_node: cluster.id().get(), to_node: node.get(), cluster_id }),
             user: self.account.name().clone(),
             user_revision: self.account.revision(),
             question: encode(question),
         });
-        // Without this, a node of 0.4.0 reports the states `stuck` and `failing` as `ok`.
-        request.metadata_mut().insert("rivermark-all-states", MetadataValue::from_static("1"));
         let channel = cluster.raft.peers().channel(node).ok_or_else(no_response)?;
         let mut client = SurveyClient::new(channel).max_decoding_message_size(RANGE_BYTES_MAX);
         let mut up = cluster.raft.peers_up();
@@ -354,13 +351,8 @@ impl ClusterQuery {
 /// Asks for what keys hold, and for what a change would do to it.
 impl ClusterQuery {
     pub async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
-        let topic = if request.state.is_some() || request.delayed {
-            ShardRequest::SelectedEntries
-        } else {
-            ShardRequest::Entries
-        };
         let ShardResponse { result, gap, .. } =
-            self.ask_owner(Slot::of(&request.stream.0), topic(request)).await?;
+            self.ask_owner(Slot::of(&request.stream.0), ShardRequest::Entries(request)).await?;
         Ok(Entries { gaps: Vec::from_iter(gap), ..result? })
     }
 
@@ -453,31 +445,25 @@ struct Part {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
-
     use super::*;
 
     #[test]
     fn only_a_response_for_the_slots_in_the_topology_counts() {
-        // A node of an earlier release reports no slot epoch.
         for (expected_epoch, reported, leads, counts) in [
-            (0, None, true, true),
-            (7, Some(7), true, true),
-            (7, Some(7), false, true),
-            (0, Some(7), true, false),
-            (7, Some(0), true, false),
-            (7, Some(0), false, false),
+            (0, 0, true, true),
+            (7, 7, true, true),
+            (7, 7, false, true),
+            (0, 7, true, false),
+            (7, 0, true, false),
+            (7, 0, false, false),
         ] {
-            let mut freshness = json!({ "leads": leads, "applied": 1, "applied_at": 2, "node": 3 });
-            if let Some(epoch) = reported {
-                freshness["slot_epoch"] = epoch.into();
-            }
-            let answers = vec![Ok((from_value(freshness).expect("valid"), Ok(())))];
+            let freshness = Freshness { leads, applied: 1, applied_at: 2, node: 3, slot_epoch: reported };
+            let answers = vec![Ok((freshness, Ok(())))];
             let response = ShardResponse::best_of(ShardId::new(1), expected_epoch, answers);
             assert_eq!(
                 (response.result.is_ok(), !response.is_migrating),
                 (counts, counts),
-                "{expected_epoch} {reported:?}"
+                "{expected_epoch} {reported}"
             );
             assert_eq!(response.gap.is_some_and(|gap| gap.as_of.is_none()), !counts);
         }

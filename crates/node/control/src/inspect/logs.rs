@@ -1,8 +1,8 @@
 //! This node's slow log, command latencies and ACL LOG, without keys that the user may not read.
 
 use rivermark_acl::AllowedKeys;
-use rivermark_console::backend::{AclDenial, NodeLogs, SlowCommand, Timing};
 use rivermark_inspect::Text;
+use rivermark_inspect::logs::{AclDenial, NodeLogs, SlowCommand, Timing};
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::{resolve, table};
 use rivermark_server::clients::access::{Access, Principal, Reason};

@@ -26,18 +26,17 @@ pub(super) enum ShardRequest {
     Streams(ListRequest<StreamColumn>),
     Groups(ListRequest<GroupColumn>),
     Detail(DetailRequest),
+    /// 0.5.0 uses the other name if the request has `state` or `delayed`.
+    #[serde(alias = "SelectedEntries")]
     Entries(EntriesRequest),
     /// With the most groups to report.
     Policy(PolicyTarget, usize),
     /// With the dead-letter stream.
     DeadLetters(Text, DeadLettersRequest),
-    /// Not an option of `Entries`, which an earlier release would answer without applying the filter.
     Search(SearchRequest),
     Removal(RemovalRequest),
     /// This request needs no permission, because nodes send it only for groups that the user may see.
     CountDeadLetters(Vec<CountRequest>),
-    /// With `state` or `delayed`, which an earlier release would ignore in `Entries`.
-    SelectedEntries(EntriesRequest),
     DryRun(DryRunRequest),
     Trial(TrialRequest),
     Keys(KeysRequest),
@@ -52,7 +51,6 @@ pub(super) struct Freshness {
     pub applied_at: u64,
     pub node: u64,
     /// The slot epoch of the table or the machine from which the response was read. It says which slots the response covers.
-    #[serde(default)]
     pub slot_epoch: u64,
 }
 

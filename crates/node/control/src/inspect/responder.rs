@@ -98,7 +98,7 @@ impl Responder {
         account: &Principal,
         topic: &ShardRequest,
     ) -> Result<Bytes, Status> {
-        let replica = self.cluster.raft.replica(shard).filter(|_| shard != ShardId::METADATA);
+        let replica = if shard == ShardId::METADATA { None } else { self.cluster.raft.replica(shard) };
         let replica = replica.ok_or_else(|| Status::failed_precondition("has no replica of this shard"))?;
         let freshness = self.freshness(&replica).await?;
         // Entries and policies come from the machine alone, so following a stream triggers no scans.
@@ -133,7 +133,10 @@ impl Responder {
     }
 
     fn series(&self, account: &Principal, request: &SeriesRequest) -> Vec<(u32, Vec<Point>)> {
-        let pasts = self.scanner.pasts().into_iter().filter(|_| may_see_series(account, request));
+        if !may_see_series(account, request) {
+            return Vec::new();
+        }
+        let pasts = self.scanner.pasts().into_iter();
         pasts.map(|(shard, past)| (shard.get(), past.lock().recording.points(request, unix_ms()))).collect()
     }
 
@@ -272,7 +275,7 @@ impl ReplicaReader<'_> {
                     .await,
                 )
             }
-            ShardRequest::Entries(request) | ShardRequest::SelectedEntries(request) => self.encode(
+            ShardRequest::Entries(request) => self.encode(
                 self.peek(request.stream.clone(), request.db, OnDamage::Fail, move |peek| {
                     peek.entries(&request)
                 })

@@ -46,8 +46,4 @@ impl ShardAccess for NodeAccess {
     fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {
         Box::pin(async { self.health_monitor.times_ahead().await.into_keys().next() })
     }
-
-    fn announce_version(&self, shard: ShardId) -> BoxFuture<'_, ()> {
-        Box::pin(self.shards.announce_version(shard))
-    }
 }

@@ -11,7 +11,8 @@ use rivermark_commands::{Blobs, Command, Outcome, Rejection, Tiered};
 use rivermark_raft::{EraseError, ReadColdError, Replica, check_upgrade_window, offload};
 use rivermark_server::cluster::shards::Shards;
 use rivermark_shards::link::peer::check_hello;
-use rivermark_stream::{Machine, Remains};
+use rivermark_stream::Machine;
+use rivermark_stream::erasure::{self, Remains};
 use rivermark_types::{GroupName, ShardId, StreamKey};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::history_server::History;
@@ -158,7 +159,7 @@ impl ShardErasure<'_> {
         let last_attach = self.replica.with_machine(<Machine as Tiered>::last_attach);
         // First, because a job may become a dead letter behind the scan.
         let machine = self.replica.with_machine(Machine::clone);
-        let jobs = offload(move || machine.kept_jobs())
+        let jobs = offload(move || erasure::kept_jobs(&machine))
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
         let remains = self.await_messages().await;
@@ -180,8 +181,8 @@ impl ShardErasure<'_> {
     /// Returns what the shard held for others, once the messages among it are delivered.
     async fn await_messages(&mut self) -> Remains {
         self.awaited = "a move, a transaction or a migration to end";
-        let remains = self.replica.with_machine(Machine::remains);
-        while self.replica.with_machine(|machine: &Machine| machine.is_still_sending(&remains)) {
+        let remains = self.replica.with_machine(erasure::remains);
+        while self.replica.with_machine(|machine: &Machine| erasure::is_still_sending(machine, &remains)) {
             sleep(POLL_INTERVAL).await;
         }
         remains
@@ -196,7 +197,7 @@ impl ShardErasure<'_> {
         let mut is_clean = true;
         loop {
             let scan = move |machine: &mut Machine, blobs: &dyn Blobs| {
-                machine.scan_for_erasure(from.as_ref(), BLOCKS_PER_STEP, blobs)
+                erasure::scan_for_erasure(machine, from.as_ref(), BLOCKS_PER_STEP, blobs)
             };
             let found;
             (machine, found) = blobs.read(machine, scan).await.map_err(|error| match error {

@@ -12,6 +12,7 @@ use rivermark_protocol::ReplyError;
 use rivermark_raft::RaftNode;
 use rivermark_router::Observation;
 use rivermark_stream::Machine;
+use rivermark_stream::reply_size;
 use rivermark_types::{LogIndex, NodeId, ShardId, StreamKey};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -69,20 +70,6 @@ impl ClusterHandle {
         self.raft.statuses().iter().map(|replica| position(replica.applied)).sum()
     }
 
-    /// Checks that the cluster has a version.
-    ///
-    /// # Errors
-    /// The upgrade is unfinished, or the cluster has no leader.
-    pub async fn require_version(&self, needed: u32) -> Result<(), ReplyError> {
-        if self.topology().version() >= needed || self.current_topology().await?.version() >= needed {
-            return Ok(());
-        }
-        let reason = format!(
-            "this needs cluster version {needed}: upgrade all nodes, and run `rivermark cluster finish-upgrade`"
-        );
-        Err(ReplyError::UpgradeIncomplete(reason.into()))
-    }
-
     /// Unlike [`Self::topology`], the result has every change that was just made through another node.
     ///
     /// # Errors
@@ -116,7 +103,7 @@ impl ClusterHandle {
 /// may be behind, and without one the estimate is 0.
 impl ClusterHandle {
     pub fn reply_bytes_at(&self, shard: ShardId, command: &rivermark_commands::Command) -> usize {
-        WRITE_REPLY_COPIES * self.estimate(shard, |machine| machine.reply_bytes(command))
+        WRITE_REPLY_COPIES * self.estimate(shard, |machine| reply_size::reply_bytes(machine, command))
     }
 
     pub fn command_reply_bytes(&self, command: &rivermark_commands::Command) -> usize {

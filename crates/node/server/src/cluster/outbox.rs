@@ -128,7 +128,6 @@ async fn deliver(transfer: Transfer<'_>, mut contents: OutboxMessage) -> Result<
             }
             OutboxMessage::Cancel => break notify(InboxMessage::Cancel).await?,
             OutboxMessage::Barrier { is_answer } => {
-                shards.announce_version(message_id.shard_pair.to).await;
                 break notify(InboxMessage::Barrier { is_answer }).await?;
             }
             OutboxMessage::Stream(_) => {

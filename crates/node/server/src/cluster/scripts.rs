@@ -8,7 +8,6 @@ use rivermark_cluster::scripts::{CachedScript, ScriptCache};
 use rivermark_cluster::{Command, Outcome};
 use rivermark_commands::script::Script;
 use rivermark_protocol::ReplyError;
-use rivermark_types::versions;
 
 use super::handle::ClusterHandle;
 use super::reply::invalid_script;
@@ -45,7 +44,7 @@ impl KnownScripts {
             return Some(cached.script);
         }
         let in_replica = self.cluster.raft.with_metadata(|machine| {
-            machine.scripts().get(hash).filter(|_| machine.topology().script_flushes() >= flushes)
+            if machine.topology().script_flushes() >= flushes { machine.scripts().get(hash) } else { None }
         });
         Some(self.remember(flushes, in_replica??))
     }
@@ -54,10 +53,7 @@ impl KnownScripts {
     /// This node lacks the script, and the metadata shard has no leader.
     pub async fn find(&self, hash: &Bytes) -> Result<Option<Script>, ReplyError> {
         let known = self.get(hash);
-        if known.is_some()
-            || hash.len() != HASH_DIGITS
-            || self.cluster.topology().version() < versions::SCRIPTS
-        {
+        if known.is_some() || hash.len() != HASH_DIGITS {
             return Ok(known);
         }
         let flushes = self.flushes();

@@ -14,7 +14,7 @@ use rivermark_commands::command::{Bound, MigrationCommand, Settings, SlotMap};
 use rivermark_raft::Replica;
 use rivermark_shards::SubmitFuture;
 use rivermark_stream::Machine;
-use rivermark_types::{ShardId, versions};
+use rivermark_types::ShardId;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -138,7 +138,7 @@ fn is_initializing(cluster: &ClusterHandle, shards: &Shards) -> bool {
     };
     let is_too_old = |replica: &Arc<Replica>| {
         topology.shard(replica.shard()).is_some_and(|shard| !shard.is_retired())
-            && replica.with_machine(Machine::version) < topology.version().min(versions::PREVIOUS)
+            && replica.with_machine(Machine::version) < cluster.raft.required_version()
     };
     !cluster.raft.has_caught_up()
         || topology.slot_owners().any(|shard| !shard.is_bootstrapped)
@@ -151,7 +151,7 @@ mod tests {
     use rivermark_cluster::command::Bootstrap;
     use rivermark_cluster::{self as cluster, Command as Change, Node, NodeState, Setting, Step};
     use rivermark_commands::{Batch, NoBlobs, PartBuilder};
-    use rivermark_types::{NodeId, SessionId, UnixMillis};
+    use rivermark_types::{NodeId, SessionId, UnixMillis, versions};
 
     use super::*;
 

@@ -107,8 +107,8 @@ impl Shards {
         self.seeds.lock().number()
     }
 
-    /// Ensures that a shard's machine has the cluster version that this node knows. Its leader would otherwise propose
-    /// it a moment later.
+    /// Ensures that a shard has the cluster version that this node knows, before it gets the records of another shard. After
+    /// `finish-upgrade`, shards learn the version one by one, and those records may already be of the new one.
     pub async fn announce_version(&self, shard: ShardId) {
         let version = self.version();
         if !self.announced.lock().contains(&(shard, version))

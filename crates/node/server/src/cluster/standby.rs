@@ -16,7 +16,7 @@ use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::parsed::StandbyRequest;
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_types::{ShardId, Stamp, StreamKey, StreamUid, UnixMillis, versions};
+use rivermark_types::{ShardId, Stamp, StreamKey, StreamUid, UnixMillis};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::handle::ClusterHandle;
@@ -28,13 +28,12 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// # Errors
-/// The upgrade is unfinished, a shard has no leader, or the cluster's role does not allow the request.
+/// A shard has no leader, or the cluster's role does not allow the request.
 pub async fn execute(
     cluster: &ClusterHandle,
     shards: &Shards,
     request: StandbyRequest,
 ) -> Result<Frame, ReplyError> {
-    cluster.require_version(versions::STANDBY).await?;
     let now = cluster.raft.now();
     match request {
         StandbyRequest::Changes(after) => changes(shards, &after, now).await,
@@ -68,8 +67,6 @@ async fn changes(
     let attempt = move |topology: Arc<Topology>| async move {
         let topology = &*topology;
         let ask = |shard: ShardId| async move {
-            // A shard records its losses only from this version on.
-            shards.announce_version(shard).await;
             let (after, seen) = after.get(&shard).copied().unwrap_or_default();
             let query = Query::Changes { after, seen };
             shards.query_shard(topology, shard, query).await.map(|outcome| (shard, outcome))

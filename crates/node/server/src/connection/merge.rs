@@ -11,16 +11,15 @@ use rivermark_commands::query::ReplySize;
 use rivermark_commands::{Command, Query};
 use rivermark_router::slices::begin_read;
 use rivermark_router::{owner_of, sole_owner};
+use rivermark_types::ShardId;
 use rivermark_types::limits::{CONNECTION_BYTES_IN_FLIGHT_MAX, LIGHT_TRANSACTION_COMMANDS_MAX};
-use rivermark_types::{ShardId, versions};
 
 use super::order::OrderScope;
 use super::pipeline::Pipeline;
-use super::refused_adds::unacknowledged_adds;
 use crate::execute::blocking::pop_wait;
-use crate::execute::task::{DispatchedRequest, Merged, MergedExec, Next, Source, Task};
+use crate::execute::dispatch::needs_own_commit;
+use crate::execute::task::{DispatchedRequest, Merged, Next, Source, Task};
 use crate::execute::transaction::note_colocation;
-use crate::execute::version;
 use crate::node::Node;
 
 /// After so many reads in a row, waiting for the writes costs less than having every replica answer the rest.
@@ -33,9 +32,7 @@ pub fn exec(node: &Node, request: &mut DispatchedRequest) {
     let transaction = std::mem::take(&mut prepared.transaction);
     note_colocation(node, &transaction);
     let replies = std::mem::take(&mut prepared.replies);
-    let is_refused_whole = request.topology.version() >= versions::WHOLE_REFUSALS;
-    let added = if is_refused_whole { Vec::new() } else { unacknowledged_adds(&transaction) };
-    request.context.merged = Merged::Exec(Box::new(MergedExec { replies, added }));
+    request.context.merged = Merged::Exec(replies);
     request.next = Next::Propose(shard, Command::Transaction(transaction));
 }
 
@@ -49,7 +46,7 @@ fn shard_of_exec(request: &DispatchedRequest) -> Option<ShardId> {
         || request.precedes_messages()
         || prepared.replies.iter().any(|(.., source)| matches!(source, Source::Node(_) | Source::Script(_)))
         || transaction.steps.iter().any(|step| step.keys().next().is_none())
-        || version::needed_by_transaction(transaction, request.topology.version()) > versions::FIRST;
+        || transaction.commands().any(needs_own_commit);
     if needs_task { None } else { owner_of(transaction.keys(), &request.topology) }
 }
 
@@ -79,8 +76,7 @@ pub fn first_attempt(
             Some((sole_owner(&command, &request.topology)?, command))
         }
         Next::Exclusive(Task::Pop(write, ..))
-            if request.topology.version() >= versions::WHOLE_TYPES
-                && !node.shards.local_waiters.has_waiter_for(&pop_wait(write)) =>
+            if !node.shards.local_waiters.has_waiter_for(&pop_wait(write)) =>
         {
             Some((owner_of(write.keys(), &request.topology)?, Command::MultiKey(write.clone())))
         }
@@ -102,8 +98,5 @@ pub fn as_command(node: &Node, pipeline: &Pipeline, shard: ShardId, query: &Quer
         return None;
     }
     let step = Step::Query(query.clone());
-    if version::needed_by_step(&step, node.shards.version()) > versions::FIRST {
-        return None;
-    }
     Some(Command::Transaction(Transaction { watches: Vec::new(), steps: vec![step] }))
 }

@@ -7,8 +7,7 @@
 //! requests for different shards never overlap. With `relaxed`, the trims and expiries that go with XADDs count as XADDs, and
 //! writes of values overlap with each other.
 //!
-//! An XADD may be refused for load, so even within a shard no XACK is sent behind one whose outcome is open. To share a commit all the same,
-//! the commands are sent as a transaction, which is refused as a whole.
+//! Even within a shard, no XACK is sent behind an XADD whose outcome is open: see [`crate::execute::refused_adds`].
 //!
 //! Requests that were planned for different slot maps never overlap: a migration may have refused the earlier one, which is then planned
 //! again, while the later one is already at the new owner of their key.
@@ -18,9 +17,9 @@ use rivermark_cluster::settings::PipelineOrder;
 use rivermark_commands::Command;
 use rivermark_commands::command::{Deadline, References};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_types::{ShardId, StreamKey, versions};
+use rivermark_types::{ShardId, StreamKey};
 
-use super::refused_adds;
+use crate::execute::refused_adds::Dependencies;
 
 /// The class of a set of requests, and the shard that they go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,10 +34,7 @@ pub struct OrderScope {
     /// Bloom filters of the streams of XACKs and XADDs. A false match only costs a commit.
     acked: u128,
     added: u128,
-    /// These cover every form of XADD and XACK, in any class.
-    has_add: bool,
-    has_ack: bool,
-    pub has_ack_behind_add: bool,
+    pub dependencies: Dependencies,
     may_be_transaction: bool,
     /// Whether one of them is a RENAME or a COPY, or a transaction with one.
     pub moves_keys: bool,
@@ -70,7 +66,7 @@ impl OrderScope {
             _ => Class::Ordered,
         };
         let is_relaxable = order != PipelineOrder::Strict && (is_add || is_ack || only_bounds_stream);
-        let stream = |own| command.keys().next().filter(|_| class == own).map_or(0, bloom_bits);
+        let stream = |own| if class == own { command.keys().next().map_or(0, bloom_bits) } else { 0 };
         let acked = stream(Class::Acks);
         let added = stream(Class::Adds);
         Self {
@@ -80,9 +76,7 @@ impl OrderScope {
             is_relaxable,
             acked,
             added,
-            has_add: refused_adds::is_add(command),
-            has_ack: refused_adds::is_ack(command),
-            has_ack_behind_add: false,
+            dependencies: Dependencies::of(command),
             // A WATCH must be checked after the commands before it, and a script that meets a limit must fail alone.
             may_be_transaction: !matches!(command, Command::Transaction(it) if !it.watches.is_empty())
                 && !command.has_script(),
@@ -92,13 +86,12 @@ impl OrderScope {
 
     /// The scope of a write that a connection has planned with this topology.
     pub fn planned(shard: ShardId, command: &Command, topology: &Topology) -> Self {
-        Self::of_write(shard, command, topology.settings().pipeline_order())
-            .under(topology.slot_map_epoch())
-            .as_transaction_if(topology.version() >= versions::WHOLE_REFUSALS)
+        Self::of_write(shard, command, topology.settings().pipeline_order()).under(topology.slot_map_epoch())
     }
 
     pub fn of_read(mut shards: impl Iterator<Item = ShardId>, order: PipelineOrder) -> Self {
-        let shard = shards.next().filter(|_| shards.next().is_none());
+        let first = shards.next();
+        let shard = if shards.next().is_none() { first } else { None };
         Self {
             class: if order == PipelineOrder::Strict { Class::Ordered } else { Class::Reads },
             shard,
@@ -106,9 +99,7 @@ impl OrderScope {
             is_relaxable: false,
             acked: 0,
             added: 0,
-            has_add: false,
-            has_ack: false,
-            has_ack_behind_add: false,
+            dependencies: Dependencies::default(),
             may_be_transaction: false,
             moves_keys: false,
         }
@@ -118,8 +109,8 @@ impl OrderScope {
         if mutants::is_on(Mutant::OvertakeRefused) { self } else { Self { slot_map, ..self } }
     }
 
-    pub fn as_transaction_if(self, is_allowed: bool) -> Self {
-        Self { may_be_transaction: self.may_be_transaction && is_allowed, ..self }
+    pub fn without_transaction(self) -> Self {
+        Self { may_be_transaction: false, ..self }
     }
 
     pub fn is_on_one_shard(self) -> bool {
@@ -128,12 +119,12 @@ impl OrderScope {
 
     /// Whether sending all these writes as one transaction is possible, and would save the XACKs their wait for the XADDs.
     pub fn gains_from_transaction(self) -> bool {
-        self.has_ack_behind_add && self.may_be_transaction && self.is_on_one_shard()
+        self.dependencies.has_ack_behind_add && self.may_be_transaction && self.is_on_one_shard()
     }
 
     /// Whether a later request depends on the outcomes of these.
     pub fn decides(self, later: Self) -> bool {
-        self.has_add && later.has_ack
+        self.dependencies.decide(later.dependencies)
     }
 
     /// `other` comes later.
@@ -158,13 +149,11 @@ impl OrderScope {
         let added = self.added | other.added;
         Self {
             class,
-            shard: self.shard.filter(|_| self.shard == other.shard),
+            shard: if self.shard == other.shard { self.shard } else { None },
             is_relaxable,
             acked,
             added,
-            has_add: self.has_add || other.has_add,
-            has_ack: self.has_ack || other.has_ack,
-            has_ack_behind_add: self.has_ack_behind_add || other.has_ack_behind_add || self.decides(other),
+            dependencies: self.dependencies.and(other.dependencies),
             may_be_transaction: self.may_be_transaction && other.may_be_transaction,
             moves_keys: self.moves_keys || other.moves_keys,
             ..self
@@ -174,7 +163,7 @@ impl OrderScope {
     /// Whether these requests can form a run, which holds its XACKs back.
     pub fn fits_one_run(self) -> bool {
         self.class != Class::Ordered
-            || self.shard.is_some() && (self.may_be_transaction || !self.has_ack_behind_add)
+            || self.shard.is_some() && (self.may_be_transaction || !self.dependencies.has_ack_behind_add)
     }
 
     /// Whether only the setting keeps them from it.
@@ -184,7 +173,7 @@ impl OrderScope {
 
     /// Whether these requests can be submitted without waiting for each other.
     pub fn may_overlap(self) -> bool {
-        !self.has_ack_behind_add
+        !self.dependencies.has_ack_behind_add
             && (self.shard.is_some() || !matches!(self.class, Class::Ordered | Class::AddsAndAcks))
     }
 }

@@ -83,7 +83,7 @@ impl Replanner {
             match route_command(command.clone(), topology) {
                 Next::Propose(shard, command) => {
                     // As one transaction, the commands would be refused again.
-                    let own = OrderScope::planned(shard, &command, topology).as_transaction_if(false);
+                    let own = OrderScope::planned(shard, &command, topology).without_transaction();
                     let (writes, all) =
                         collected.get_or_insert_with(|| (Writes::new(self.origin.clone(), own), own));
                     *all = all.and(own);

@@ -19,17 +19,16 @@ use rivermark_shards::{Origin, Unavailable};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
 
-use super::refused_adds::RefusedAdds;
 use super::shard_outcomes::RefusedWrite;
 use crate::clients::Client;
 use crate::cluster::reply::{self, Answer};
-use crate::execute::blocking::FirstAttempt;
-
 use crate::cluster::shards::Shards;
 use crate::connection::order::OrderScope;
 use crate::connection::shard_outcomes::ShardOutcomes;
 use crate::connection::writes::Writes;
+use crate::execute::blocking::FirstAttempt;
 use crate::execute::pubsub::published;
+use crate::execute::refused_adds::RefusedAdds;
 use crate::execute::task::{Merged, ReplyContext};
 use crate::execute::{encode, transaction};
 use crate::node::Node;
@@ -148,7 +147,9 @@ impl Run {
             index
         };
         let Plan { parts: mut items, join } = plan;
-        if let Some(whole) = whole.filter(|_| items.len() > 1) {
+        if let Some(whole) = whole
+            && items.len() > 1
+        {
             return Source::Parts(items.into_iter().map(put).collect(), join, whole);
         }
         Source::Part(put(items.pop().expect("a request has at least one part")))
@@ -372,11 +373,8 @@ impl FinishedRun {
             };
             let answer = match (merged, answer) {
                 (Merged::Read, Answer::Outcome(outcome)) => Answer::Outcome(only_step(outcome)),
-                (Merged::Exec(exec), Answer::Outcome(Outcome::Transaction(steps))) => {
-                    if steps.iter().any(Outcome::is_refused_for_load) {
-                        self.refused_adds.extend(exec.added);
-                    }
-                    transaction::answer(exec.replies, steps.into_iter())
+                (Merged::Exec(replies), Answer::Outcome(Outcome::Transaction(steps))) => {
+                    transaction::answer(replies, steps.into_iter())
                 }
                 (Merged::FirstAttempt, answer) => {
                     self.first_attempt = Some(Box::new(attempt_result(answer)));

@@ -113,36 +113,37 @@ impl Writes {
         } else if !is_one_transaction {
             self.submit(Stage::First, clients);
         }
-        let held_back = (!may_overlap).then(|| Arc::clone(clients));
+        let clients = if may_overlap { None } else { Some(Arc::clone(clients)) };
         async move {
             let mut batches: Vec<_> =
                 self.parts.iter().map(|_| ShardOutcomes::whole(Ok(Vec::new()))).collect();
             self.collect(&mut batches).await;
-            match held_back {
-                None => {}
-                Some(_) if batches.iter().any(ShardOutcomes::is_refused) => {
-                    self.refuse(Stage::Second, &mut batches)
-                }
-                Some(clients) if is_one_transaction => {
-                    Box::pin(self.transact(&[Stage::First, Stage::Second], &clients, &mut batches)).await;
-                }
-                Some(_)
-                    if self
-                        .parts
-                        .iter()
-                        .any(|part| part.scope.has_ack_behind_add && part.steps == ENDLESS) =>
-                {
-                    self.refuse(Stage::Second, &mut batches)
-                }
-                Some(clients) if self.parts.iter().any(|part| part.scope.has_ack_behind_add) => {
-                    Box::pin(self.transact(&[Stage::Second], &clients, &mut batches)).await;
-                }
-                Some(clients) => {
-                    self.submit(Stage::Second, &clients);
-                    self.collect(&mut batches).await;
-                }
+            if let Some(clients) = clients {
+                self.send_held_back(is_one_transaction, &clients, &mut batches).await;
             }
             batches
+        }
+    }
+
+    /// Sends the writes that had to wait for the outcomes in `batches`, and collects their own.
+    async fn send_held_back(
+        &mut self,
+        is_one_transaction: bool,
+        clients: &ShardClients,
+        batches: &mut [ShardOutcomes],
+    ) {
+        let needs_transaction = |part: &ShardWrites| part.scope.dependencies.has_ack_behind_add;
+        if batches.iter().any(ShardOutcomes::is_refused) {
+            self.refuse(Stage::Second, batches);
+        } else if is_one_transaction {
+            Box::pin(self.transact(&[Stage::First, Stage::Second], clients, batches)).await;
+        } else if self.parts.iter().any(|part| needs_transaction(part) && part.steps == ENDLESS) {
+            self.refuse(Stage::Second, batches);
+        } else if self.parts.iter().any(needs_transaction) {
+            Box::pin(self.transact(&[Stage::Second], clients, batches)).await;
+        } else {
+            self.submit(Stage::Second, clients);
+            self.collect(batches).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Decides how to execute a request: parses it, checks the user's permissions, and finds its shards.
+//! Decides how to execute a connection's request: takes it through `rivermark_request`, and finds its shards.
 //!
 //! Nothing here waits. A request that needs shards is returned as work for the connection's next run, and a request
 //! that needs exclusive use of the connection is returned as a [`Task`].
@@ -7,28 +7,27 @@ use std::sync::Arc;
 
 use rivermark_cluster::Topology;
 use rivermark_cluster::settings::Redirects;
-use rivermark_commands::command::{MultiKeyWrite, Step};
+use rivermark_commands::command::{CommandSpread, MultiKeyWrite, Step};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::channels::{includes_events, is_for_events_only};
 use rivermark_protocol::commands::parsed::{BlockingReadGroup, ConnectionCommand, NodeCommand};
 use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, resolve, table};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
+use rivermark_request::{Authorised, Caller, Prepared};
 use rivermark_router as router;
-
 use rivermark_router::slices::needs_slices;
 use rivermark_router::{owner_of, plan_move, plan_query, sole_owner};
-use rivermark_types::{Slot, StreamKey, versions};
+use rivermark_types::Slot;
 
-use super::{scripts, version};
+use super::{refused_adds, scripts};
 use crate::clients::Client;
 use crate::clients::access::{Permit, UsersKnown, audit, denied};
 use crate::clients::connection_state::{ConnectionState, Queue};
 use crate::cluster::external::translate_redirect;
 use crate::cluster::reply::{Shape, redirected, unroutable};
+use crate::execute::exclusive::is_large_value;
 use crate::execute::queue::close_wait::Marker;
-use crate::execute::task::{
-    DispatchedRequest, Merged, Next, ReplyContext, Task, complete, is_restricted_copy,
-};
+use crate::execute::task::{DispatchedRequest, Merged, Next, ReplyContext, Task, add_connection};
 use crate::execute::{connection, debug, pubsub, transaction};
 use crate::node::Node;
 use crate::telemetry::Telemetry;
@@ -53,27 +52,29 @@ pub fn dispatch(
         info.watched = state.watches.len();
     });
     let admitted = resolved
-        .and_then(|spec| admit(node, state, client, users, spec, &request))
-        .and_then(|spec| debug::allow(node.config.enable_debug_command, client, spec).map(|()| spec));
+        .and_then(|spec| Ok((spec, admit(node, state, client, users, topology.version(), spec, &request)?)));
     // A command that is queued is logged with its EXEC. Clients without a login must not be able to fill the log.
-    let is_logged = |spec: &&CommandSpec| {
-        spec.is_audited()
-            && state.may_run_commands()
-            && (admitted.is_err() || !transaction::queues(state, spec))
-    };
-    let audit = spec.filter(is_logged).map(|spec| {
-        Box::new(audit::of_command(&state.account, client.peer(), state.database, spec, &request))
-    });
+    let mut audit = None;
+    if let Some(spec) = spec
+        && spec.is_audited()
+        && state.may_run_commands()
+        && (admitted.is_err() || !transaction::queues(state, spec))
+    {
+        audit =
+            Some(Box::new(audit::of_command(&state.account, client.peer(), state.database, spec, &request)));
+    }
     let (planned, executed) = match admitted {
         Err(error) => {
             count_rejected(&node.telemetry, spec, &request, &error);
             let error = transaction::refused(state, client, spec, error);
-            (Ok((Shape::Plain, refusal(state, spec, &request, error))), None)
+            (Ok((Shape::Plain, refused_adds::refusal(state.database, spec, &request, error))), None)
         }
-        Ok(spec) if transaction::queues(state, spec) => (transaction::queue(state, spec, request), None),
-        Ok(spec) => {
+        Ok((spec, _)) if transaction::queues(state, spec) => (transaction::queue(state, spec, request), None),
+        Ok((spec, authorised)) => {
             feed_monitors(&node.telemetry, state, client, spec, &request);
-            let planned = plan(node, state, client, &topology, spec, &request);
+            let prepared = authorised.prepare(|| node.shards.next_seed());
+            let planned =
+                prepared.and_then(|prepared| plan(node, state, client, &topology, spec, &request, prepared));
             (planned, Some((spec, request)))
         }
     };
@@ -86,8 +87,12 @@ pub fn dispatch(
     let muted = connection::is_muted(muted, state, spec)
         && !matches!(next, Next::Reply(Frame::Several(_)) | Next::Exclusive(Task::Confirm(_)));
     let spec = executed.as_ref().map(|(spec, _)| *spec);
-    let slow_log_args = executed.filter(|_| node.telemetry.logs_slow_commands());
-    let slow_log_args = slow_log_args.map(|(spec, request)| SlowLogArgs::keep(spec, request));
+    let slow_log_args = match executed {
+        Some((spec, request)) if node.telemetry.logs_slow_commands() => {
+            Some(SlowLogArgs::keep(spec, request))
+        }
+        _ => None,
+    };
 
     DispatchedRequest {
         context: ReplyContext {
@@ -101,19 +106,6 @@ pub fn dispatch(
         },
         next,
         topology,
-    }
-}
-
-fn refusal(
-    state: &ConnectionState,
-    spec: Option<&CommandSpec>,
-    request: &Request,
-    error: ReplyError,
-) -> Next {
-    let is_refused_add = error.code() == "OOM" && spec.is_some_and(|spec| spec.name == "xadd");
-    match request.bytes(1).filter(|_| is_refused_add) {
-        Some(name) => Next::RefusedAdd(StreamKey::new(state.database, name), error),
-        None => Next::Reply(Frame::Error(error)),
     }
 }
 
@@ -146,9 +138,11 @@ fn feed_monitors(
     if !telemetry.monitors.any() {
         return;
     }
-    let queued = state.transaction.as_ref().filter(|_| spec.name == "exec");
-    let queued = queued.map(|queue| &queue.commands[..]).unwrap_or_default().iter();
-    for (spec, request) in queued.map(|(spec, request)| (*spec, request)).chain([(spec, request)]) {
+    let queued = match &state.transaction {
+        Some(queue) if spec.name == "exec" => &queue.commands[..],
+        _ => &[],
+    };
+    for (spec, request) in queued.iter().map(|(spec, request)| (*spec, request)).chain([(spec, request)]) {
         // As in Redis, admin commands are not shown.
         if !spec.flags.contains(CommandFlags::ADMIN) {
             let result = telemetry.monitors.broadcast(spec, request, client.peer(), state.database.get());
@@ -160,14 +154,15 @@ fn feed_monitors(
 /// Rejects requests that a starting node cannot answer yet, requests of unauthenticated clients, and requests that the
 /// user has no permission for. Until the node knows the cluster's users, it serves no admin commands and no channels of
 /// clients either, and asks no client to authenticate.
-fn admit(
+fn admit<'a>(
     node: &Node,
-    state: &ConnectionState,
+    state: &'a ConnectionState,
     client: &Client,
     users: UsersKnown,
+    cluster_version: u32,
     spec: &'static CommandSpec,
-    request: &Request,
-) -> Result<&'static CommandSpec, ReplyError> {
+    request: &'a Request,
+) -> Result<Authorised<'a>, ReplyError> {
     let is_open = node.access.is_open_to_all(spec.name)
         && !state.may_run_commands()
         && pubsub::all_channels(spec, request, includes_events);
@@ -181,30 +176,32 @@ fn admit(
     if !may_run {
         return Err(ReplyError::AuthenticationRequired);
     }
-    if !is_open {
-        let database = state.next_database();
-        let context = state.context();
-        let allowed = node.access.authorise(client, &state.account, spec, request, database, context);
-        allowed.map_err(|denial| denied(denial, &state.account, spec))?;
-    }
+    let permissions = if is_open { None } else { Some(state.account.permissions()) };
+    let caller = Caller { permissions, database: state.next_database(), cluster_version };
+    let authorised = caller.authorise(spec, request).map_err(|denial| {
+        node.access.record_denial(client, &state.account, spec, request, denial, state.context());
+        denied(denial, &state.account, spec)
+    })?;
     if state.is_resp2_subscriber() {
         pubsub::allow_for_resp2_subscriber(spec)?;
     }
     if spec.flags.contains(CommandFlags::DENYOOM)
         && let Err(full) = node.check_limits()
-        && needs_memory(spec, request, state)
+        && needs_memory(authorised)
     {
         return Err(full);
     }
-    Ok(spec)
+    debug::allow(node.config.enable_debug_command, client, spec)?;
+    Ok(authorised)
 }
 
 /// Some requests store nothing although their command may: a SET that extends a lock, LMOVE, or BITFIELD with only GET.
-fn needs_memory(spec: &CommandSpec, request: &Request, state: &ConnectionState) -> bool {
-    match spec.parse(request, state.next_database()).map(Parsed::into_step) {
-        Ok(Ok(Step::Command(command))) => command.needs_memory(),
-        Ok(Ok(Step::Query(_))) => false,
-        Ok(Err(_)) | Err(_) => true,
+fn needs_memory(authorised: Authorised<'_>) -> bool {
+    let Ok(prepared) = authorised.prepare(|| 0) else { return true };
+    match prepared.parsed.into_step() {
+        Ok(Step::Command(command)) => command.needs_memory(),
+        Ok(Step::Query(_)) => false,
+        Err(_) => true,
     }
 }
 
@@ -215,16 +212,16 @@ fn plan(
     topology: &Topology,
     spec: &'static CommandSpec,
     request: &Request,
+    Prepared { mut parsed, is_restricted_copy }: Prepared,
 ) -> Result<(Shape, Next), ReplyError> {
-    let mut parsed = spec.parse(request, state.database)?;
     redirect(node, topology, client, spec, request)?;
-    complete(&mut parsed, Marker { node, state, client, version: topology.version() })?;
+    add_connection(&mut parsed, Marker { node, state, client });
     note_colocation(node, &parsed, topology);
     let permit = || Permit::new(&state.account, spec, request, state.database);
     let next = match parsed {
         Parsed::Reply(_) if state.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
         Parsed::Reply(frame) => Next::Reply(frame),
-        Parsed::Command(command) if is_restricted_copy(&command, &state.account) => {
+        Parsed::Command(command) if is_restricted_copy => {
             Next::Exclusive(Task::RestrictedCopy(Box::new((command, permit()))))
         }
         Parsed::Command(command) => route_command(command, topology),
@@ -235,7 +232,7 @@ fn plan(
             if read.block.is_none() && !node.shards.local_waiters.has_waiter_for(&read.read) =>
         {
             match route_command(Command::XReadGroup(read.read), topology) {
-                Next::Exclusive(Task::Write(Command::XReadGroup(read))) => {
+                Next::Exclusive(Task::GroupRead(read)) => {
                     Next::Exclusive(Task::ReadGroup(BlockingReadGroup { read, block: None }, permit()))
                 }
                 next => next,
@@ -251,7 +248,7 @@ fn plan(
                     scripts::route(&mut command, None, topology);
                     route_command(command, topology)
                 }
-                None => Next::Exclusive(Task::Script(pending)),
+                None => Next::Exclusive(Task::FindScript(pending)),
             }
         }
         Parsed::Encoding(key) => return Ok((Shape::Encoding, route_query(Query::KeyType(key), topology)?)),
@@ -293,23 +290,44 @@ pub fn route_command(command: Command, topology: &Topology) -> Next {
         return Next::Exclusive(Task::Move(command));
     }
     let seeks_its_shard = matches!(&command, Command::Script(call) if call.keys.is_empty() && topology.slot_owners().count() > 1);
-    if version::needed_by(&command, topology.version()) > versions::FIRST
-        || needs_slices(&command)
-        || seeks_its_shard
+    if !seeks_its_shard
+        && !needs_slices(&command)
+        && !needs_own_commit(&command)
+        && let Some(shard) = sole_owner(&command, topology)
     {
-        return Next::Exclusive(Task::Write(command));
+        return Next::Propose(shard, command);
     }
-    match sole_owner(&command, topology) {
-        Some(shard) => Next::Propose(shard, command),
-        None => Next::Exclusive(Task::Write(command)),
+    Next::Exclusive(task_for(command))
+}
+
+/// Whether a write, or a transaction with it, must not share a commit with the rest of its pipeline.
+///
+/// - A policy decides how the later commands are refused, and XIMPORT WRITE holds for exactly the transaction that it begins.
+/// - A leader refuses a whole part with XDELDAMAGED until it has located the damage.
+/// - Before the RESTORE of a large value, its leader must be asked to decode it.
+#[inline]
+pub fn needs_own_commit(command: &Command) -> bool {
+    match command {
+        Command::Queue(_) | Command::XDelDamaged(_) => true,
+        Command::Restore(restore) => is_large_value(restore),
+        Command::Transaction(transaction) => transaction.commands().any(needs_own_commit),
+        _ => false,
+    }
+}
+
+/// The task for a write that takes several log entries, or whose shard is not known yet.
+fn task_for(command: Command) -> Task {
+    match command {
+        Command::Transaction(transaction) => Task::SplitTransaction(transaction),
+        Command::XReadGroup(read) => Task::GroupRead(read),
+        Command::Script(_) => Task::RouteScript(command),
+        _ if matches!(command.spread(), CommandSpread::Strings(_)) => Task::SetStrings(command),
+        _ => Task::Write(command),
     }
 }
 
 fn route_query(query: Query, topology: &Topology) -> Result<Next, ReplyError> {
-    if query.version() > topology.version() {
-        return Err(ReplyError::UpgradeIncomplete("run `rivermark cluster finish-upgrade`".into()));
-    }
-    let whole = (query.keys().take(2).count() != 1).then(|| Box::new(query.clone()));
+    let whole = if query.keys().take(2).count() == 1 { None } else { Some(Box::new(query.clone())) };
     Ok(Next::Query(plan_query(query, topology).map_err(unroutable)?, whole))
 }
 

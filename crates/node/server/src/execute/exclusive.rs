@@ -3,17 +3,15 @@
 
 use std::sync::Arc;
 
-use rivermark_commands::command::CommandSpread;
 use rivermark_commands::command::Restore;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::{Frame, Output, ReplyError};
 use rivermark_router::plan_move;
 use rivermark_stream::is_dump_of_value;
-
-use rivermark_types::{StreamKey, versions};
+use rivermark_types::StreamKey;
 use tokio::time::Instant;
 
-use super::{scripts, version};
+use super::scripts;
 use crate::clients::Client;
 use crate::clients::access::Permit;
 use crate::clients::connection_state::ConnectionState;
@@ -143,30 +141,21 @@ pub async fn perform(
             );
         }
         Task::Pop(write, block, permit) => {
-            match Box::pin(node.cluster.require_version(versions::WHOLE_TYPES)).await {
-                Ok(()) => {
-                    return unless_gone(
-                        Box::pin(blocking::pop(shards, reader(permit), write, block, first_attempt)).await,
-                    );
-                }
-                Err(error) => error.into(),
-            }
+            return unless_gone(
+                Box::pin(blocking::pop(shards, reader(permit), write, block, first_attempt)).await,
+            );
         }
-        Task::Script(pending) => answer(
+        Task::FindScript(pending) => answer(
             Box::pin(async { scripts::propose(node, scripts::resolve(node, *pending).await?).await }).await,
         ),
-        Task::Write(command @ Command::Script(_)) => answer(Box::pin(scripts::propose(node, command)).await),
-        Task::Write(command) if matches!(command.spread(), CommandSpread::Strings(_)) => {
-            Box::pin(transaction::propose_alone(node, command)).await
-        }
+        Task::RouteScript(command) => answer(Box::pin(scripts::propose(node, command)).await),
+        Task::SetStrings(command) => Box::pin(transaction::propose_alone(node, command)).await,
         Task::KeyspaceScan(command) => Box::pin(scan::execute(shards, command)).await,
         Task::Node(command) => Box::pin(node_command::execute(node, client, command)).await,
         Task::Watch(keys) => return Box::pin(watch(node, keys)).await,
         Task::Exec(prepared) => Box::pin(transaction::execute(node, client, *prepared)).await,
-        Task::Write(Command::Transaction(whole)) => Box::pin(transaction::propose(node, whole)).await,
-        Task::Write(Command::XReadGroup(read)) => {
-            answer(Box::pin(blocking::attempt_read_group(shards, read)).await)
-        }
+        Task::SplitTransaction(whole) => Box::pin(transaction::propose(node, whole)).await,
+        Task::GroupRead(read) => answer(Box::pin(blocking::attempt_read_group(shards, read)).await),
         Task::Write(command) => answer(Box::pin(write(node, command)).await),
         Task::Confirm(reply) => Box::pin(pubsub::confirm(&node.pubsub, client, reply)).await.into(),
         Task::RestrictedCopy(task) => Box::pin(copy(node, client, *task)).await.unwrap_or_else(Answer::from),
@@ -189,15 +178,16 @@ async fn copy(
 /// A smaller value is decoded within a few milliseconds.
 const PREPARED_BYTES_MIN: usize = 64 * 1024;
 
-/// Proposes a command once the cluster has the version that it needs.
+pub fn is_large_value(restore: &Restore) -> bool {
+    restore.payload.len() >= PREPARED_BYTES_MIN && is_dump_of_value(&restore.payload)
+}
+
+/// Proposes a command. Before a RESTORE of a large value, its leader decodes the value on another thread.
 pub async fn write(node: &Node, command: Command) -> Result<Outcome, ReplyError> {
-    version::require(node, version::needed_by(&command, node.shards.version()), command.keys()).await?;
-    if let Command::Restore(Restore { key, payload, .. }) = &command
-        && payload.len() >= PREPARED_BYTES_MIN
-        && is_dump_of_value(payload)
-        && node.shards.version() >= versions::PREPARED_RESTORE
+    if let Command::Restore(restore) = &command
+        && is_large_value(restore)
     {
-        node.shards.query(Query::PrepareRestore(key.clone(), payload.clone())).await?;
+        node.shards.query(Query::PrepareRestore(restore.key.clone(), restore.payload.clone())).await?;
     }
     node.shards.propose(command).await
 }

@@ -19,7 +19,7 @@ use rivermark_protocol::ReplyError;
 use rivermark_raft::TIME_AHEAD_MAX_MS;
 use rivermark_router::{ApplyReport, plan_move};
 use rivermark_shards::{pause_after, poll};
-use rivermark_types::{StreamKey, versions};
+use rivermark_types::StreamKey;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::reply::{Answer, partly_applied};
@@ -45,9 +45,6 @@ pub async fn execute(node: &Node, command: Command) -> Answer {
 
 /// XSTANDBY RENAME. A follower marks its other writes by sending them in transactions, but those cannot rename between shards.
 pub async fn rename_for_follower(node: &Node, rename: Rename, follower: u64) -> Answer {
-    if let Err(error) = node.cluster.require_version(versions::STANDBY).await {
-        return error.into();
-    }
     let mark = &Command::from(QueueCommand::ImportWrite { key: rename.from.clone(), follower });
     let rename = &Command::Rename(rename);
     let attempt = move |topology: Arc<Topology>| async move {

@@ -15,7 +15,7 @@ use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::ApplyReport;
 use rivermark_shards::poll;
 use rivermark_types::limits::OUTBOX_MESSAGE_BYTES_MAX;
-use rivermark_types::{ShardId, StreamKey, versions};
+use rivermark_types::{ShardId, StreamKey};
 
 use crate::cluster::outbox::OVERDUE_AFTER;
 use crate::cluster::reply::{Answer, partly_applied, transaction_error};
@@ -64,7 +64,7 @@ pub async fn transact(
     }
 
     let admissions = parts.into_iter().zip(&others).map(|((to, part), (_, packed))| {
-        ask_admission(shards, topology, to, admission_of(to, &part, packed, topology.version()))
+        ask_admission(shards, topology, to, admission_of(to, &part, packed))
     });
     try_join_all(admissions).await?;
     let post = OutboxCommand::Post { from, own, others: others.clone() };
@@ -90,12 +90,12 @@ pub async fn transact(
     outcomes.ok_or_else(|| partly_applied(&reached).into())
 }
 
-fn admission_of(shard: ShardId, part: &Transaction, packed: &Bytes, version: u32) -> Query {
+fn admission_of(shard: ShardId, part: &Transaction, packed: &Bytes) -> Query {
     let mut keys: Vec<_> = part.steps.iter().flat_map(Step::keys).cloned().collect();
     keys.sort_unstable();
     keys.dedup();
     let adds = part.steps.iter().any(|step| matches!(step, Step::Command(Command::XAdd(_))));
-    if adds && version >= versions::WHOLE_REFUSALS && !mutants::is_on(Mutant::AdmitFullReceiver) {
+    if adds && !mutants::is_on(Mutant::AdmitFullReceiver) {
         return Query::PartAdmission { shard, keys, part: packed.clone() };
     }
     let memory = if part.needs_memory() { MemoryCheck::Enforce } else { MemoryCheck::Skip };

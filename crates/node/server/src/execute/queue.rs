@@ -21,7 +21,6 @@ pub async fn execute(node: &Node, request: QueueRequest) -> Result<Frame, ReplyE
         }
         QueueRequest::ListDefaults => Ok(defaults(node.cluster.current_topology().await?.default_policies())),
         QueueRequest::SetDefault(policy) => {
-            node.cluster.require_version(policy.version()).await?;
             change_defaults(node, ClusterCommand::SetDefaultPolicy(*policy)).await.map(|()| Frame::OK)
         }
         QueueRequest::RemoveDefault(pattern) => {

@@ -5,7 +5,6 @@
 //! slots move.
 
 use rivermark_commands::outcome::KeyType;
-use rivermark_types::versions;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,6 +20,7 @@ use crate::cluster::reply::Answer;
 use crate::cluster::shards::Shards;
 
 /// How many keys RANDOMKEY reads in one step. It takes the first of its database.
+const OMITTED_BITS: u32 = KeyPosition::BITS_OMITTED_IN_CURSOR;
 const RANDOM_KEY_SCAN_COUNT: u64 = 100;
 
 pub async fn execute(shards: &Shards, command: KeyspaceScan) -> Answer {
@@ -38,17 +38,15 @@ fn names(keys: impl IntoIterator<Item = StreamKey>) -> Frame {
 /// COUNT keys. Thus fewer than COUNT keys fit on one page, as with a single Redis.
 async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailable> {
     if request.key_type == Some(KeyType::None) {
-        return Ok(scan_page(None, 0, Vec::new()));
+        return Ok(scan_page(None, Vec::new()));
     }
-    let omitted =
-        if shards.version() >= versions::SHORT_CURSORS { KeyPosition::BITS_OMITTED_IN_CURSOR } else { 0 };
     let cursor = request.cursor.get();
-    let start = if cursor.leading_zeros() >= omitted { cursor << omitted } else { cursor };
+    let start = if cursor.leading_zeros() >= OMITTED_BITS { cursor << OMITTED_BITS } else { cursor };
     let mut at = KeyPosition::new(start);
     let mut keys = Vec::new();
     loop {
         let Some((outcome, shard_end)) = read_page(shards, &request, at).await? else {
-            return Ok(scan_page(None, omitted, keys));
+            return Ok(scan_page(None, keys));
         };
         let Outcome::ScanPage(page) = outcome else { return Ok(Answer::Outcome(outcome)) };
         // A shard may own several ranges of slots. Its keys beyond this range come when the cursor reaches theirs.
@@ -56,10 +54,10 @@ async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailab
         keys.extend(page.keys.into_iter().filter(|key| inside(key.position())));
         match (page.next.filter(|next| inside(*next)), shard_end) {
             (None, Some(end)) if (keys.len() as u64) < request.count => at = end,
-            (None, end) => return Ok(scan_page(end, omitted, keys)),
+            (None, end) => return Ok(scan_page(end, keys)),
             // The cursor must advance.
-            (Some(next), _) if next.get() >> omitted == start >> omitted => at = next,
-            (next, _) => return Ok(scan_page(next, omitted, keys)),
+            (Some(next), _) if next.get() >> OMITTED_BITS == start >> OMITTED_BITS => at = next,
+            (next, _) => return Ok(scan_page(next, keys)),
         }
     }
 }
@@ -99,10 +97,10 @@ fn scan_part(
     Some(((shard, Query::Scan(scan)), end))
 }
 
-fn scan_page(next: Option<KeyPosition>, omitted_bits: u32, mut keys: Vec<StreamKey>) -> Answer {
-    let cursor = next.map(|next| next.get() >> omitted_bits);
+fn scan_page(next: Option<KeyPosition>, mut keys: Vec<StreamKey>) -> Answer {
+    let cursor = next.map(|next| next.get() >> OMITTED_BITS);
     // The next page has the others.
-    keys.retain(|key| cursor.is_none_or(|cursor| key.position().get() >> omitted_bits < cursor));
+    keys.retain(|key| cursor.is_none_or(|cursor| key.position().get() >> OMITTED_BITS < cursor));
     Frame::Array(vec![Frame::text(cursor.unwrap_or(0).to_string()), names(keys)]).into()
 }
 

@@ -12,7 +12,7 @@ use rivermark_commands::script::{Script, ScriptFlags};
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_protocol::commands::parsed::{Code, ScriptRequest};
 use rivermark_protocol::{Protocol, ReplyError};
-use rivermark_types::{StreamKey, versions};
+use rivermark_types::StreamKey;
 
 use super::task::PendingScript;
 use crate::clients::Client;
@@ -68,7 +68,6 @@ pub async fn resolve(node: &Node, pending: PendingScript) -> Result<Command, Rep
     let resolved = match (known(node, &node.cluster.topology(), code)?, code) {
         (Some(resolved), _) => resolved,
         (None, Code::Source(script)) => {
-            node.cluster.require_version(versions::SCRIPTS).await?;
             manage::check(node, script).await?;
             // EVAL needs neither the metadata shard nor room in the cache.
             if let Err(error) = node.scripts.store(script, false).await {
@@ -138,14 +137,16 @@ pub async fn propose(node: &Node, mut command: Command) -> Result<Outcome, Reply
 
 fn calls_of(command: &mut Command) -> Vec<&mut ScriptCall> {
     let mut calls = Vec::new();
-    if let Command::Script(call) = command {
-        calls.push(&mut **call);
-    } else if let Command::Transaction(transaction) = command {
-        for step in &mut transaction.steps {
-            if let Step::Command(Command::Script(call)) = step {
-                calls.push(call);
+    match command {
+        Command::Script(call) => calls.push(&mut **call),
+        Command::Transaction(transaction) => {
+            for step in &mut transaction.steps {
+                if let Step::Command(Command::Script(call)) = step {
+                    calls.push(call);
+                }
             }
         }
+        _ => {}
     }
     calls
 }
@@ -159,7 +160,7 @@ pub fn route(command: &mut Command, key: Option<StreamKey>, topology: &Topology)
     let ranges =
         shard.and_then(|shard| topology.shards().get(&shard)).map_or(&[][..], |shard| shard.slots.as_slice());
     for call in calls_of(command) {
-        call.routing_key = call.keys.is_empty().then(|| key.clone());
+        call.routing_key = if call.keys.is_empty() { Some(key.clone()) } else { None };
         call.initial_slots = ranges.iter().map(|range| (range.first(), range.last())).collect();
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_audit::AuditEvent;
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{Caller, MultiKeyWrite, QueueCommand, Transaction};
+use rivermark_commands::command::{Caller, MultiKeyWrite, QueueCommand, Transaction, XReadGroup};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::parsed::{
     Block, BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, Publish, QueueRequest, ScriptRequest,
@@ -16,10 +16,9 @@ use rivermark_protocol::commands::{CommandGroup, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::Plan;
-use rivermark_script::convert_restore_payload;
-use rivermark_types::{ShardId, StreamKey, versions};
+use rivermark_types::{ShardId, StreamKey};
 
-use crate::clients::access::{Permit, Principal};
+use crate::clients::access::Permit;
 use crate::cluster::reply::{Answer, Shape};
 use crate::execute::queue::close_wait::Marker;
 use crate::telemetry::slow_log::SlowLogArgs;
@@ -47,16 +46,9 @@ pub(crate) enum Merged {
     No,
     /// A read, as a transaction of one step.
     Read,
-    Exec(Box<MergedExec>),
+    Exec(Vec<QueuedReply>),
     /// The first attempt of a read that may block. Its outcome goes to the read's task, which writes the reply.
     FirstAttempt,
-}
-
-#[derive(Debug)]
-pub(crate) struct MergedExec {
-    pub replies: Vec<QueuedReply>,
-    /// The streams whose XADDs later XACKs depend on, if the cluster's version lets a single step be refused for load.
-    pub added: Vec<StreamKey>,
 }
 
 impl ReplyContext {
@@ -108,8 +100,10 @@ pub enum Task {
     ReadGroup(BlockingReadGroup, Permit),
     /// A blocking pop.
     Pop(Box<MultiKeyWrite>, Block, Permit),
-    /// A script that this node does not know yet.
-    Script(Box<PendingScript>),
+    /// A script whose code this node does not have yet.
+    FindScript(Box<PendingScript>),
+    /// A script that declares no keys, or keys of several shards.
+    RouteScript(Command),
     KeyspaceScan(KeyspaceScan),
     /// A command about the node or the cluster.
     Node(NodeCommand),
@@ -119,7 +113,13 @@ pub enum Task {
     Move(Command),
     /// COPY by a user who may not write every key.
     RestrictedCopy(Box<(Command, Permit)>),
-    /// A command that may take several log entries, at one shard or at several.
+    /// MSET or MSETNX over several shards, which is all or nothing like a transaction.
+    SetStrings(Command),
+    /// A transaction that had joined a run, and whose keys a migration has separated since.
+    SplitTransaction(Transaction),
+    /// An XREADGROUP that had joined a run, and whose keys a migration has separated since. It does not block.
+    GroupRead(XReadGroup),
+    /// Any other command that may take several log entries, at one shard or at several.
     Write(Command),
     /// The reply to a subscription on a router that does not listen to a node yet.
     Confirm(Frame),
@@ -136,7 +136,11 @@ impl DispatchedRequest {
                     Task::Exec(_)
                         | Task::ReadGroup(..)
                         | Task::Pop(..)
-                        | Task::Script(_)
+                        | Task::FindScript(_)
+                        | Task::RouteScript(_)
+                        | Task::SetStrings(_)
+                        | Task::SplitTransaction(_)
+                        | Task::GroupRead(_)
                         | Task::Move(..)
                         | Task::RestrictedCopy(_)
                         | Task::Write(_)
@@ -191,7 +195,7 @@ pub struct PendingScript {
 pub struct PreparedTransaction {
     pub(crate) transaction: Transaction,
     pub(crate) replies: Vec<QueuedReply>,
-    /// The [restricted copies](is_restricted_copy), by the indexes of their steps.
+    /// The [restricted copies](rivermark_request::Prepared::is_restricted_copy), by the indexes of their steps.
     pub(crate) copies: BTreeMap<usize, Permit>,
     /// Each with the index of its reply.
     pub(crate) audits: Vec<(usize, AuditEvent)>,
@@ -219,24 +223,11 @@ pub(crate) enum Source {
     Script(Box<PendingScript>),
 }
 
-/// Whether it is a COPY that may carry a DEADLETTER which its user cannot write.
+/// Adds the number of the client's connection to the commands that need it for CLOSEWAIT.
 #[inline]
-pub fn is_restricted_copy(command: &Command, account: &Principal) -> bool {
-    matches!(command, Command::Copy(_)) && !account.permissions().may_add_to_every_stream()
-}
-
-/// Adds to a parsed command what only its router knows, before it enters a log.
-///
-/// # Errors
-/// The errors of [`convert_restore_payload`].
-#[inline]
-pub fn complete(parsed: &mut Parsed, marker: Marker<'_>) -> Result<(), ReplyError> {
-    if let Some(seed) = parsed.seed_mut() {
-        *seed = marker.node.shards.next_seed();
-    }
+pub fn add_connection(parsed: &mut Parsed, marker: Marker<'_>) {
     match parsed {
         Parsed::Command(command) => {
-            convert_restore_payload(command, Some(marker.state.account.permissions()))?;
             marker.mark(command);
             if mutants::is_on(Mutant::IgnoreOrderField)
                 && let Command::Queue(command) = command
@@ -245,11 +236,7 @@ pub fn complete(parsed: &mut Parsed, marker: Marker<'_>) -> Result<(), ReplyErro
                 change.selection.order_field = None;
             }
         }
-        Parsed::Query(Query::Value(query)) if marker.version >= versions::SHORT_CURSORS => {
-            query.read.scan_from_newest()
-        }
         Parsed::ReadGroup(read) => marker.mark_read(&mut read.read),
         _ => {}
     }
-    Ok(())
 }

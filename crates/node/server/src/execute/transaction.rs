@@ -13,17 +13,18 @@ use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::parsed::{Block, ConnectionCommand, NodeCommand, ScriptCommand};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
+use rivermark_request::{Caller, Prepared};
 use rivermark_router::{colocated_keys, plan_transaction};
 use rivermark_types::ShardId;
 
-use super::{scripts, version};
+use super::scripts;
 use crate::clients::Client;
 use crate::clients::access::{Context, Permit, audit, denied_by_exec};
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
 use crate::execute::queue::close_wait::Marker;
 use crate::execute::task::{
-    Next, PreparedTransaction, QueuedReply, QueuedUnsubscribe, Source, complete, is_restricted_copy,
+    Next, PreparedTransaction, QueuedReply, QueuedUnsubscribe, Source, add_connection,
 };
 use crate::execute::{connection, moves, node_command, outbox};
 use crate::node::Node;
@@ -96,7 +97,7 @@ pub fn prepare(
     }
     let mut steps = Vec::new();
     let mut copies = BTreeMap::new();
-    let version = node.shards.version();
+    let cluster_version = node.shards.version();
     let mut replies = Vec::with_capacity(queue.commands.len());
     let mut audits = Vec::new();
     let mut unsubscribes = Vec::new();
@@ -108,16 +109,28 @@ pub fn prepare(
             ));
         }
         // If one of the commands is a login, the new user's permissions apply to the commands after it.
-        let allowed =
-            node.access.authorise(client, &state.account, spec, &request, state.database, Context::Multi);
-        let allowed = allowed.map_err(denied_by_exec);
-        let parsed = allowed.and_then(|()| spec.parse(&request, state.database)).and_then(|mut parsed| {
-            complete(&mut parsed, Marker { node, state, client, version }).map(|()| parsed)
+        let caller = Caller {
+            permissions: Some(state.account.permissions()),
+            database: state.database,
+            cluster_version,
+        };
+        let prepared = match caller.authorise(spec, &request) {
+            Ok(authorised) => authorised.prepare(|| node.shards.next_seed()),
+            Err(denial) => {
+                node.access.record_denial(client, &state.account, spec, &request, denial, Context::Multi);
+                Err(denied_by_exec(denial))
+            }
+        };
+        let parsed = prepared.map(|Prepared { mut parsed, is_restricted_copy }| {
+            add_connection(&mut parsed, Marker { node, state, client });
+            if is_restricted_copy {
+                copies.insert(steps.len(), Permit::new(&state.account, spec, &request, state.database));
+            }
+            parsed
         });
-        if matches!(&parsed, Ok(Parsed::Command(command)) if is_restricted_copy(command, &state.account)) {
-            copies.insert(steps.len(), Permit::new(&state.account, spec, &request, state.database));
-        }
         let (shape, source) = match parsed {
+            // The command is not mistaken, so the others must not run without it.
+            Err(error @ ReplyError::UpgradeIncomplete(_)) => return Err(error),
             Err(error) => (Shape::Plain, Source::Known(error.into())),
             Ok(Parsed::Connection(ConnectionCommand::Unsubscribe(topic, names))) => {
                 unsubscribes.push(QueuedUnsubscribe { reply: replies.len(), topic, names });
@@ -156,7 +169,6 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
             }
             return Ok((shape, Source::Node(command)));
         }
-
         Parsed::Encoding(key) => {
             shape = Shape::Encoding;
             Step::Query(Query::KeyType(key))
@@ -197,9 +209,6 @@ pub async fn propose(node: &Node, transaction: Transaction) -> Answer {
 
 /// Applies a command on all its shards or on none.
 pub async fn propose_alone(node: &Node, command: Command) -> Answer {
-    if let Err(error) = node.cluster.require_version(command.version()).await {
-        return error.into();
-    }
     match plan_and_apply(node, &Transaction { watches: Vec::new(), steps: vec![Step::Command(command)] })
         .await
     {
@@ -299,13 +308,6 @@ async fn run(node: &Node, client: &Client, mut prepared: PreparedTransaction) ->
     let PreparedTransaction { mut transaction, mut replies, .. } = prepared;
     if let Err(answer) = Box::pin(add_scripts(node, &mut transaction, &mut replies)).await {
         return answer;
-    }
-    for step in &transaction.steps {
-        if let Err(error) =
-            version::require(node, version::needed_by_step(step, node.shards.version()), step.keys()).await
-        {
-            return error.into();
-        }
     }
     let outcomes = match plan_and_apply(node, &transaction).await {
         Ok(outcomes) => outcomes,

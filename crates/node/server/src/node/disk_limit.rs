@@ -17,8 +17,7 @@ use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
 use rivermark_config::Config;
 use rivermark_raft::{DiskPressure, DiskUsage};
-use rivermark_stream::Machine;
-use rivermark_types::{NodeId, versions};
+use rivermark_types::NodeId;
 use rivermark_wire::peer::StorageStatus;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -90,7 +89,7 @@ impl DiskLimit {
         let maxdisk = self.config.maxdisk.get();
         let usage = raft.disk_usage().await;
         let history = raft.history_stats();
-        let mut replicas = raft.replicas();
+        let replicas = raft.replicas();
         let space = Space::of(&usage, history.fresh_bytes, maxdisk, self.is_short());
         // Writes take no space on a node without stream shards.
         let is_low = space.is_short && !replicas.is_empty();
@@ -118,8 +117,6 @@ impl DiskLimit {
             is_disk_short: is_short,
         };
         if is_short {
-            // The version of the cluster is not enough: snapshots keep a hold only once the shard's log has the version.
-            replicas.retain(|replica| replica.with_machine(Machine::version) >= versions::HISTORY);
             let hold = || vec![Command::Bound(Bound::DiskHoldMs(HOLD_MS))];
             let holds = replicas.iter().map(|replica| shards.clients.submit(replica.shard(), hold()));
             let _ = timeout(HOLD_TIMEOUT, join_all(holds)).await;

@@ -18,7 +18,6 @@ use rivermark_config::{Config, HISTORY_MEMORY_MIN};
 use rivermark_protocol::ReplyError;
 use rivermark_shards::stored_by;
 use rivermark_stream::Machine;
-use rivermark_types::versions;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -125,9 +124,6 @@ impl MemoryLimit {
         shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
         let is_short = self.guard_real_memory(cluster, stored, &mut detector);
-        if shards.version() < versions::PREVIOUS {
-            return;
-        }
         let mut bounds = Vec::new();
         for replica in shards.host.led_replicas() {
             let (current, is_fenced) =
@@ -169,7 +165,7 @@ impl MemoryLimit {
         let in_machines: u64 = footprints.map(|of| of.stored.saturating_sub(of.cold)).sum();
         let resident = in_machines + history.cached_bytes;
         let entries = history.fresh_bytes + history.cached_bytes;
-        let real = (stored >= GUARDED_BYTES_MIN).then(usage::real_memory).flatten();
+        let real = if stored >= GUARDED_BYTES_MIN { usage::real_memory() } else { None };
 
         let wanted = history_memory(&self.config, self.default_history_memory);
         let budget = real.map_or(wanted, |real| history_budget(wanted, entries, &real));
@@ -181,7 +177,7 @@ impl MemoryLimit {
 
         // Like the page cache, entries that can be dropped count as available.
         let droppable = entries.saturating_sub(HISTORY_MEMORY_MIN);
-        let real = real.filter(|_| resident >= GUARDED_BYTES_MIN);
+        let real = if resident >= GUARDED_BYTES_MIN { real } else { None };
         let real = real.map(|real| RealMemory { available_bytes: real.available_bytes + droppable, ..real });
         let is_short = detector.is_short(real.as_ref(), resident.saturating_sub(droppable));
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rivermark_console::backend::SlowCommand;
 use rivermark_inspect::Text;
+use rivermark_inspect::logs::SlowCommand;
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Request};
 use rivermark_types::limits::{

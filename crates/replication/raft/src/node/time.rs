@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rivermark_cluster::Topology;
 use rivermark_commands::{Command, Outcome, PartBuilder, PartOutcome};
 use rivermark_tasks::{Ticker, spawn};
-use rivermark_types::{SessionId, ShardId, versions};
+use rivermark_types::{SessionId, ShardId};
 use rivermark_wire::raft as wire;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -14,6 +14,7 @@ use tonic::Status;
 use crate::clocks::{CLOCK_DIFFERENCE_MAX_MS, Clocks, PROBE_INTERVAL};
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
+use crate::node::version::check_upgrade_window;
 use crate::replica::Replica;
 use crate::replica::propose::queue::EncodedPart;
 
@@ -47,8 +48,9 @@ pub(crate) async fn reset_time(
     topology: &Topology,
 ) -> Result<wire::ResetTimeResponse, Status> {
     const MOVING: &str = "keys are moving between it and another shard";
-    if topology.version() < versions::TIME_RESET || replica.shard() == ShardId::METADATA {
-        return Err(Status::failed_precondition("it needs `rivermark cluster finish-upgrade` first"));
+    check_upgrade_window(topology).map_err(Status::failed_precondition)?;
+    if replica.shard() == ShardId::METADATA {
+        return Err(Status::failed_precondition("the metadata shard has no time to reset"));
     }
     replica.read_barrier().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let time = replica.stamps.read();

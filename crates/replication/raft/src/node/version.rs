@@ -26,6 +26,11 @@ use crate::transport::Peers;
 /// A node that has run for this long has heard from every router.
 pub const ROUTERS_KNOWN_AFTER: Duration = Duration::from_millis(5500);
 
+/// The version of the previous release. A simulated node of an older release requires its own.
+pub(crate) fn required(options: &NodeOptions) -> u32 {
+    PREVIOUS.min(options.protocol_version)
+}
+
 /// Checks that this release can operate a cluster.
 ///
 /// # Errors

@@ -1,17 +1,17 @@
 //! The faulty behaviour of some mutants ([`rivermark_tasks::mutants`]).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::base::BoxStream;
 use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder, StateMachine};
+use rivermark_mux::{Client, Method};
 use rivermark_raft_log::{OnDurable, ShardLog, Vote};
 use rivermark_types::SessionId;
 use rivermark_wire::raft as wire;
-use rivermark_wire::raft::raft_client::RaftClient;
-use tonic::transport::Channel;
 
 use crate::replica::convert;
 use crate::type_config::{AppendRequest, AppendResult, RpcError};
@@ -71,17 +71,21 @@ pub(crate) fn move_scripts(payload: &Bytes, position: u64) -> Bytes {
 /// Sends appends, and counts each one as acknowledged unless the follower objects.
 pub(crate) fn assume_acknowledged<'s>(
     requests: impl Stream<Item = AppendRequest> + Send + 's,
-    client: RaftClient<Channel>,
+    peer: Arc<Client>,
     target: wire::Target,
 ) -> BoxStream<'s, Result<AppendResult, RpcError>> {
     const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
     Box::pin(requests.then(move |request| {
         let sent = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let mut client = client.clone();
+        let peer = Arc::clone(&peer);
         let request = convert::append_to_wire(request, Some(target));
         async move {
             let requests = futures_util::stream::iter([request]);
-            let response = async { client.append(requests).await.ok()?.into_inner().message().await.ok()? };
+            let response = async {
+                let mut responses =
+                    peer.connect().await.ok()?.call(Method::Append, requests).await.ok()?.boxed();
+                responses.next().await?.ok()
+            };
             let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok().flatten();
             let response = response.and_then(|response| convert::append_result_from_wire(response).ok());
             Ok(response.unwrap_or(Ok(sent)))

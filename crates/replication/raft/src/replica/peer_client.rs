@@ -254,7 +254,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             };
             if mutants::is_on(Mutant::AnswerBeforeCommit) {
                 let requests = stream::once(std::future::ready(first)).chain(input);
-                return Ok(mutant_faults::assume_acknowledged(requests, self.bulk()?, self.target()));
+                let mux = self.network.peers.mux(self.peer.node()).ok_or_else(|| self.no_address())?;
+                return Ok(mutant_faults::assume_acknowledged(requests, mux, self.target()));
             }
             let history = self.network.history().await.map_err(|status| rpc_error(&status))?;
             let first =

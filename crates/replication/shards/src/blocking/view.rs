@@ -9,7 +9,9 @@ use rivermark_commands::value::ValueType;
 use rivermark_commands::{Blobs, Command, Part};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{EncodedPart, Replica};
-use rivermark_stream::{Machine, Readiness};
+use rivermark_stream::Machine;
+use rivermark_stream::readiness::{self, Readiness};
+use rivermark_stream::reply_size;
 use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
 use super::waiters::MachineView;
@@ -66,7 +68,7 @@ impl<'a> View<'a> {
     }
 
     pub fn reply_bytes(&self, GroupWait { keys, group, consumer, count, .. }: &GroupWait) -> usize {
-        keys.iter().map(|key| self.machine.delivery_bytes((key, group), consumer, *count)).sum()
+        keys.iter().map(|key| reply_size::delivery_bytes(self.machine, (key, group), consumer, *count)).sum()
     }
 
     fn upcoming(&self, key: &StreamKey) -> u64 {
@@ -83,8 +85,8 @@ impl<'a> View<'a> {
 
 impl MachineView for View<'_> {
     fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool {
-        let condition = rivermark_stream::WaitCondition::Entries { key: key.clone(), after };
-        self.machine.readiness(self.now, &condition, self.blobs) != Readiness::Wait
+        let condition = readiness::WaitCondition::Entries { key: key.clone(), after };
+        readiness::readiness(self.machine, self.now, &condition, self.blobs) != Readiness::Wait
     }
 
     fn deliverable(
@@ -97,7 +99,7 @@ impl MachineView for View<'_> {
         let adds =
             if counts_submitted || mutants::is_on(Mutant::WakeNoackEarly) { self.upcoming(key) } else { 0 };
         let condition = condition_of(key, group, claim_min_idle_ms);
-        match self.machine.readiness_after(adds, self.now, &condition, self.blobs) {
+        match readiness::readiness_after(self.machine, adds, self.now, &condition, self.blobs) {
             Readiness::Wait => Some(0),
             // Ready without any entries means that the key or the group is gone.
             Readiness::Ready { available: 0 } => None,
@@ -106,15 +108,26 @@ impl MachineView for View<'_> {
     }
 
     fn poppable(&self, key: &StreamKey, kind: ValueType) -> Option<u64> {
-        self.machine.poppable(self.now, key, kind)
+        readiness::poppable(self.machine, self.now, key, kind)
     }
 
     fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64 {
-        self.machine.reader_quota((key, &reader.group), &reader.consumer, reader.acknowledgement, self.blobs)
+        readiness::reader_quota(
+            self.machine,
+            (key, &reader.group),
+            &reader.consumer,
+            reader.acknowledgement,
+            self.blobs,
+        )
     }
 
     fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64) -> Option<UnixMillis> {
-        self.machine.recheck_at(self.now, &condition_of(key, group, Some(claim_min_idle_ms)), self.blobs)
+        readiness::recheck_at(
+            self.machine,
+            self.now,
+            &condition_of(key, group, Some(claim_min_idle_ms)),
+            self.blobs,
+        )
     }
 }
 
@@ -122,8 +135,8 @@ fn condition_of(
     key: &StreamKey,
     group: &GroupName,
     claim_min_idle_ms: Option<u64>,
-) -> rivermark_stream::WaitCondition {
-    use rivermark_stream::WaitCondition::{Claim, Group};
+) -> readiness::WaitCondition {
+    use readiness::WaitCondition::{Claim, Group};
     let key = key.clone();
     let group = group.clone();
     match claim_min_idle_ms {

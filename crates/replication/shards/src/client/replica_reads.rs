@@ -12,8 +12,6 @@ use rivermark_commands::query::ReplySize;
 use rivermark_commands::{Outcome, Query};
 use rivermark_raft::Replica;
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_stream::Machine;
-use rivermark_types::versions;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -66,9 +64,7 @@ impl ReplicaReads {
         // Under a lease, a leader answers without any message.
         let is_ready =
             if replica.is_leader() { !replica.uses_lease_reads() } else { replica.has_applied_whole_log() };
-        is_ready
-            && self.forwards_until.lock().is_none_or(|until| Instant::now() >= until)
-            && replica.with_machine(Machine::version) >= versions::READ_INDEX
+        is_ready && self.forwards_until.lock().is_none_or(|until| Instant::now() >= until)
     }
 
     async fn read_index(self: &Arc<Self>) -> Result<Option<ReadIndex>, Unavailable> {

@@ -7,6 +7,7 @@ use rivermark_commands::{Blobs, CachedOnly, Outcome, Query, Rejection, Tally, Ti
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{LostEntries, ReadColdError, Replica, drop_in_background};
 use rivermark_stream::Machine;
+use rivermark_stream::damage;
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use rivermark_types::{EntryId, Stamp};
 use tokio::sync::Semaphore;
@@ -147,7 +148,8 @@ async fn answer_on_clone(
     let ask = move |clone: &mut Machine, blobs: &dyn Blobs| {
         clone.try_query(now, &owned, blobs).or_else(|missing| {
             // That needs no other replica to confirm it.
-            let recorded = clone.locate(missing.0, blobs).and_then(|found| clone.recorded_range(&found));
+            let recorded =
+                clone.locate(missing.0, blobs).and_then(|found| damage::recorded_range(clone, &found));
             recorded
                 .map(|(first, last)| Outcome::Rejected(Rejection::EntriesDamaged(first, last)))
                 .ok_or(missing)

@@ -216,7 +216,7 @@ impl Exchange {
             }
             Some(Answer::Leader(leader)) => FinalAnswer::Leader(messages::leader_from_wire(leader.leader)),
             Some(Answer::Vote(vote)) => FinalAnswer::Vote(messages::vote_from_wire(vote)),
-            Some(Answer::Declined(_)) | None => return,
+            None => return,
         };
         let pending = state.pending.remove(&answer.tag);
         drop(state);

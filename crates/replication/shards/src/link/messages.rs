@@ -94,7 +94,6 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
             claim_min_idle_ms: wait.claim_min_idle_ms,
             consumer: wait.consumer.as_bytes().clone(),
             is_noack: wait.acknowledgement == Acknowledgement::Implicit,
-            skips_first_attempt: false,
         }),
     };
     wire::Wait { condition: Some(condition) }

@@ -161,11 +161,6 @@ impl LinkHandler {
         match request.verb {
             Some(Verb::Propose(propose)) => self.propose(tag, shard, propose).await,
             Some(Verb::Query(query)) => self.query(tag, shard, &query),
-            Some(Verb::Wait(wire::Wait { condition: Some(wire::wait::Condition::Group(wait)) }))
-                if wait.skips_first_attempt =>
-            {
-                self.queue.push(tag, wire::answer::Answer::Declined(wire::Declined {}));
-            }
             Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait) {
                 Ok(condition) => {
                     let guard = self.host.park(shard, condition, tag, self.events.clone());

@@ -19,6 +19,7 @@ use rivermark_mux::{Connection, Silence};
 use rivermark_raft::{InitialCluster, NodeOptions, RaftNode, Role, ScrubOptions, TcpDialer, Timing};
 use rivermark_tests::SystemClock;
 use rivermark_tests::ports::free_ports;
+use rivermark_types::versions;
 use rivermark_types::{ConsumerName, EntryId, GroupName, NodeId, ShardId};
 use rivermark_wire::peer as wire;
 use tempfile::TempDir;
@@ -133,7 +134,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
         snapshot_log_bytes: 64 << 20,
         scrub: ScrubOptions::OFF,
         compare_every: Duration::ZERO,
-        protocol_version: rivermark_types::versions::PROTOCOL_VERSION,
+        protocol_version: versions::PROTOCOL_VERSION,
         streams: rivermark_stream::STREAMS,
         history: rivermark_raft::HistoryOptions::default(),
         effect_sink: Arc::clone(&host) as _,
@@ -286,6 +287,20 @@ async fn blocked_read(
             other => panic!("{other:?}"),
         }
     }
+}
+
+/// These nodes have no task that tells a new shard its version.
+#[test]
+fn a_new_shard_gets_its_version_before_its_first_command() {
+    let cluster = Cluster::start();
+    let running = cluster.node(cluster.wait("leader", || cluster.leader()));
+    let version =
+        || running.raft.replica(SHARD).expect("it leads").with_machine(rivermark_stream::Machine::version);
+    assert_eq!(version(), versions::FIRST);
+    let created =
+        running.runtime.block_on(async { running.clients.submit(SHARD, vec![create_group()]).await });
+    assert_eq!(created, Ok(vec![Outcome::Done]));
+    assert_eq!(version(), versions::PROTOCOL_VERSION);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use rivermark_commands::command::{
 };
 use rivermark_output::{human, printable, say, say_err};
 use rivermark_stream::backup::drop_blocks_after;
-use rivermark_types::{EntryId, SLOT_COUNT, Slot, StreamKey, versions};
+use rivermark_types::{EntryId, SLOT_COUNT, Slot, StreamKey};
 
 use crate::chain::{Chain, Policies};
 use crate::loads::{LOAD_BYTES_TARGET, Target, split_into_calls};
@@ -43,16 +43,8 @@ fn temporary_key(key: &StreamKey) -> StreamKey {
     StreamKey::new(key.database(), [prefix.as_bytes(), key.name()].concat().into())
 }
 
-pub(crate) fn mode(remote: &RemoteCluster, is_dry_run: bool) -> anyhow::Result<MergeMode> {
-    if remote.topology.version() >= versions::MERGED_GROUPS {
-        return Ok(if is_dry_run { MergeMode::DryRun } else { MergeMode::Whole });
-    }
-    anyhow::ensure!(
-        !is_dry_run,
-        "--dry-run needs cluster version {}: upgrade all nodes, and run `rivermark cluster finish-upgrade`",
-        versions::MERGED_GROUPS
-    );
-    Ok(MergeMode::KeepGroups)
+pub(crate) fn mode(is_dry_run: bool) -> MergeMode {
+    if is_dry_run { MergeMode::DryRun } else { MergeMode::Whole }
 }
 
 /// Returns a result for each target.

@@ -194,10 +194,6 @@ impl ShardAccess for Migrating {
     fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {
         ready(None).boxed()
     }
-
-    fn announce_version(&self, _: ShardId) -> BoxFuture<'_, ()> {
-        ready(()).boxed()
-    }
 }
 
 #[test]

@@ -75,7 +75,7 @@ pub fn xadd(target: &Target, occasion: &str, fields: &[(Text, Text)]) -> Vec<Tex
 /// Describes which groups receive a new entry.
 async fn receivers(context: &RequestContext<'_>, target: &Target) -> Block {
     let every = "Every group of the stream gets new entries, unless it filters them out";
-    Block::Text(match context.user.groups(target.whole().groups()).await {
+    Block::Text(match context.user.ask(target.whole().groups()).await {
         Ok(groups) if groups.matched == 0 => sentence("the stream has no groups"),
         Ok(groups) if groups.matched > 10 => {
             spans![format!("{every}: {}.", counted(groups.matched, "group", "groups"))]

@@ -21,7 +21,7 @@ pub async fn plan(context: &RequestContext<'_>) -> Result<Plan, Failure> {
     else {
         return Err(Failure::Invalid("the URL needs the parameters `node`, `id` and `address`".to_owned()));
     };
-    let listing = context.user.clients(request).await?;
+    let listing = context.user.ask(request).await?;
     if let Some(gap) = listing.gaps.into_iter().next() {
         return Err(Failure::Unavailable(gap.reason));
     }

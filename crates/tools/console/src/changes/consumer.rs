@@ -1,5 +1,6 @@
 //! Actions on a consumer: claiming all its entries, and removing it.
 
+use rivermark_inspect::question::PendingIdsRequest;
 use rivermark_inspect::{ConsumerRow, Failure, GroupRow, Parameters, Text};
 use rivermark_output::human;
 
@@ -16,7 +17,7 @@ const CLAIMS_MAX: usize = 500;
 pub async fn plan(action: Action, context: &RequestContext<'_>, form: &Parameters) -> Result<Plan, Failure> {
     let (target, group) = context.group()?;
     context.check(action, &target)?;
-    let listing = context.user.groups(target.groups()).await?;
+    let listing = context.user.ask(target.groups()).await?;
     let row = listing.rows.first().ok_or_else(|| Failure::no_group(&target.stream, &group))?;
     let named = context.query.text("from");
     let is_meant = |one: &&ConsumerRow| named.as_ref().map_or(one.is_stuck, |named| one.consumer == *named);
@@ -76,7 +77,10 @@ async fn claiming(
     };
     let held = context
         .user
-        .pending_ids(target.db, &xpending(target, &from.consumer, "-", CLAIMS_MAX * IDS_PER_CLAIM)[1..])
+        .ask(PendingIdsRequest {
+            db: target.db,
+            arguments: xpending(target, &from.consumer, "-", CLAIMS_MAX * IDS_PER_CLAIM)[1..].to_vec(),
+        })
         .await?;
     if held.is_empty() {
         return Ok((Vec::new(), None));
@@ -123,7 +127,8 @@ impl Claim {
         let mut is_done = false;
         for round in 0..CLAIMS_MAX {
             let list = xpending(target, from, &start, IDS_PER_CLAIM);
-            let ids = context.user.pending_ids(target.db, &list[1..]).await?;
+            let ids =
+                context.user.ask(PendingIdsRequest { db: target.db, arguments: list[1..].to_vec() }).await?;
             let Some(last) = ids.last() else {
                 is_done = true;
                 break;

@@ -23,9 +23,9 @@ pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, 
     let from = typed.as_deref().map(|typed| Id::span(if typed == "$" { "+" } else { typed })).transpose();
     let below =
         from.clone().ok().flatten().map(|(first, _)| Id(first.0.predecessor().unwrap_or(EntryId::MIN)));
-    let detail = context.user.detail(target.detail(below)).await?;
+    let detail = context.user.ask(target.detail(below)).await?;
     let from = from.and_then(|_| detail.row.last_id.check_cut(typed.as_deref().unwrap_or_default()));
-    let below = below.filter(|_| from.is_ok());
+    let below = if from.is_ok() { below } else { None };
     let input = Input::new("text", "from", label).hint("2026-02-09T10:00").value(typed);
     let extent = detail.first_id.map_or_else(
         || "is empty".to_owned(),
@@ -74,7 +74,7 @@ pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, 
 }
 
 async fn first_kept(context: &RequestContext<'_>, target: &Target, keep: u64) -> Result<String, Failure> {
-    let cut = context.user.detail(DetailRequest { keep: Some(keep), ..target.detail(None) }).await?.cut;
+    let cut = context.user.ask(DetailRequest { keep: Some(keep), ..target.detail(None) }).await?.cut;
     let cut = cut.ok_or_else(|| {
         "the stream's leader cannot preview a trim by length: upgrade it, or give an id".to_owned()
     })?;

@@ -13,7 +13,7 @@ const ENTRIES_MAX: usize = 100;
 pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, Failure> {
     let target = if action == Action::DeleteGroup { context.group()?.0 } else { context.stream()? };
     context.check(action, &target)?;
-    require_leader(&context.user.groups(ListRequest { limit: 0, ..target.groups() }).await?.gaps)?;
+    require_leader(&context.user.ask(ListRequest { limit: 0, ..target.groups() }).await?.gaps)?;
     let ids = if action == Action::DeleteEntries { context.query.ids()? } else { Vec::new() };
     let mut entries = Vec::new();
     let (confirmation, command) = match (action, &target.group) {
@@ -50,11 +50,11 @@ async fn show_entries(
     let is_missing =
         |id: &Id, found: &Entries| !found.more && found.entries.iter().all(|entry| entry.id != *id);
     let mut request = EntriesRequest { ids, limit: ENTRIES_MAX, ..target.entries() };
-    let found = context.user.entries(request.clone()).await?;
+    let found = context.user.ask(request.clone()).await?;
     let mut grids = vec![tables::entries(target, &found.entries, context.now)];
     request.ids.retain(|id| is_missing(id, &found));
     if !request.ids.is_empty() {
-        let delayed = context.user.entries(EntriesRequest { delayed: true, ..request.clone() }).await?;
+        let delayed = context.user.ask(EntriesRequest { delayed: true, ..request.clone() }).await?;
         if let Some(id) = request.ids.iter().find(|id| is_missing(id, &delayed)) {
             return Err(Failure::Missing(format!("the stream has no entry {id}")));
         }

@@ -64,7 +64,10 @@ impl<'a> Dialog<'a> {
 
     /// Returns the page with the result, or `None` if the user is not done with the form yet.
     pub async fn submit(&self, context: &RequestContext<'_>) -> Result<Option<Page>, Failure> {
-        let Some(offer) = self.plan.offer.as_ref().filter(|_| !add::wants_more_fields(self.form)) else {
+        if add::wants_more_fields(self.form) {
+            return Ok(None);
+        }
+        let Some(offer) = &self.plan.offer else {
             return Ok(None);
         };
         let typed = self.form.word("confirm").unwrap_or_default();
@@ -171,7 +174,7 @@ impl CommandRunner<'_> {
         let mut handled = 0;
         let mut deleted = 0;
         for id in ids {
-            let found = self.context.user.entries(target.whole_entry(*id)).await?;
+            let found = self.context.user.ask(target.whole_entry(*id)).await?;
             if !found.gaps.is_empty() {
                 let message = format!(
                     "the shard has no leader. {sent} of {} were sent; try again to send the rest",

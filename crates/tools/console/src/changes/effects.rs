@@ -28,7 +28,7 @@ pub async fn of(
     target: &Target,
     steps: Vec<DryRunStep>,
 ) -> Result<Effects, Failure> {
-    match context.user.dry_run(DryRunRequest { target: target.policy(), steps }).await {
+    match context.user.ask(DryRunRequest { target: target.policy(), steps }).await {
         Ok(run) => {
             let mut all = run.groups.iter().flat_map(|group| &group.effects);
             let is_harmful = all.any(|(effect, _)| wording(*effect, true).0.is_some());

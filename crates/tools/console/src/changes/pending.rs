@@ -22,10 +22,8 @@ pub async fn plan(action: Action, context: &RequestContext<'_>, form: &Parameter
     if !(1..=ENTRIES_MAX).contains(&ids.len()) {
         return Err(Failure::Invalid(format!("go back and select between 1 and {ENTRIES_MAX} entries")));
     }
-    let found = context
-        .user
-        .entries(EntriesRequest { ids: ids.clone(), limit: ENTRIES_MAX, ..target.entries() })
-        .await?;
+    let found =
+        context.user.ask(EntriesRequest { ids: ids.clone(), limit: ENTRIES_MAX, ..target.entries() }).await?;
     let mut chosen = Vec::new();
     let mut obstacles = BTreeMap::<_, u64>::new();
     for entry in &found.entries {
@@ -47,10 +45,12 @@ pub async fn plan(action: Action, context: &RequestContext<'_>, form: &Parameter
         if action == Action::Reassign && deliveries.any(|delivery| delivery.state() == JobState::Parked) {
             command.extend(["RETRYCOUNT", "0"].map(Text::of));
         }
-        let copies = chosen.iter().filter(|_| action == Action::SendAgain).map(|id| DryRunStep::AddCopy(*id));
-        let effects =
-            effects::of(context, &target, copies.chain([DryRunStep::Command(command.clone())]).collect())
-                .await?;
+        let mut steps = Vec::new();
+        if action == Action::SendAgain {
+            steps.extend(chosen.iter().map(|id| DryRunStep::AddCopy(*id)));
+        }
+        steps.push(DryRunStep::Command(command.clone()));
+        let effects = effects::of(context, &target, steps).await?;
         preview.extend(effects.blocks);
         let mut offer = offer(action, &target, chosen, command);
         if effects.is_harmful && action != Action::Acknowledge {
@@ -112,7 +112,7 @@ fn offer(action: Action, target: &Target, ids: Vec<Id>, command: Vec<Text>) -> P
 }
 
 async fn consumers(context: &RequestContext<'_>, target: &Target) -> Vec<String> {
-    let groups = context.user.groups(target.groups()).await.unwrap_or_default();
+    let groups = context.user.ask(target.groups()).await.unwrap_or_default();
     let consumers = groups.rows.iter().flat_map(|row| &row.consumer_rows);
     consumers.filter_map(|row| row.consumer.readable().map(str::to_owned)).collect()
 }

@@ -6,6 +6,7 @@ use rivermark_inspect::policy::{
     Creation, DeadLetterAction, DeadLettersRequest, Options, PolicyChange, PolicyChangeResult, PolicyOption,
     REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX, RemovalRequest, parse_pause,
 };
+use rivermark_inspect::question::{DefaultPoliciesRequest, PolicyRequest};
 use rivermark_inspect::{Failure, Parameters, Text};
 use rivermark_output::human;
 
@@ -145,7 +146,7 @@ async fn set(action: PolicyAction, context: &RequestContext<'_>, target: &Target
     {
         return Err(Failure::Invalid("go back and enter the names of the stream and the group".to_owned()));
     }
-    let report = match context.user.policy(target.policy(), 0).await {
+    let report = match context.user.ask(PolicyRequest::of(target.policy())).await {
         Err(Failure::Missing(_)) if may_create => None,
         report => Some(report?),
     };
@@ -216,7 +217,7 @@ async fn deletions(context: &RequestContext<'_>, change: &PolicyChange) -> Vec<B
 }
 
 async fn remove(context: &RequestContext<'_>, target: &Target) -> Result<Plan, Failure> {
-    let report = context.user.policy(target.policy(), 0).await?;
+    let report = context.user.ask(PolicyRequest::of(target.policy())).await?;
     let (options, meaning) = if target.group.is_some() {
         let meaning = "leases no longer end, and no entry is retried or dead-lettered. Entries without a consumer stay pending until one claims them";
         (report.group_options().cloned().unwrap_or_default(), meaning)
@@ -260,7 +261,7 @@ async fn pause(
 
 async fn redrive(context: &RequestContext<'_>, target: &Target) -> Result<Plan, Failure> {
     let wanted = context.query.number("count", 1..=REDRIVE_COUNT_MAX)?.unwrap_or(REDRIVE_COUNT_DEFAULT);
-    let report = context.user.policy(target.policy(), 0).await?;
+    let report = context.user.ask(PolicyRequest::of(target.policy())).await?;
     let request = DeadLettersRequest { limit: wanted, ..target.letters() };
     let mut found = policies::letters(context.user, &report, request).await?;
     // Dead letters that arrive after the preview are not sent back unseen.
@@ -299,7 +300,7 @@ async fn chosen(
     if !(1..=CHOSEN_MAX).contains(&ids.len()) {
         return Err(Failure::Invalid(format!("go back and select between 1 and {CHOSEN_MAX} dead letters")));
     }
-    let report = context.user.policy(target.policy(), 0).await?;
+    let report = context.user.ask(PolicyRequest::of(target.policy())).await?;
     let found = policies::letters(context.user, &report, policies::only(&ids, target.letters())).await?;
     if found.letters.is_empty() {
         let preview =
@@ -324,8 +325,8 @@ async fn chosen(
     Preview { confirmation, ..Preview::new(change, parameters, &button, blocks) }.offer(context).await
 }
 
-fn default_of(context: &RequestContext<'_>, pattern: &Text) -> Result<Option<Options>, Failure> {
-    let mut rows = context.user.default_policies()?.rows.into_iter();
+async fn default_of(context: &RequestContext<'_>, pattern: &Text) -> Result<Option<Options>, Failure> {
+    let mut rows = context.user.ask(DefaultPoliciesRequest).await?.rows.into_iter();
     Ok(rows.find(|row| row.pattern == *pattern).map(|row| row.options))
 }
 
@@ -336,7 +337,7 @@ fn matching(pattern: &Text, rest: &str) -> Block {
 async fn set_default(context: &RequestContext<'_>) -> Result<Plan, Failure> {
     let is_new = context.query.flag("new")?;
     let pattern = context.query.text("pattern").unwrap_or_default();
-    let before = default_of(context, &pattern)?.unwrap_or_default();
+    let before = default_of(context, &pattern).await?.unwrap_or_default();
     let current = Options::initial().with_all(PolicyOption::OF_STREAM).and(&before);
     let fixed = if is_new { ("new", Text::of("true")) } else { ("pattern", pattern.clone()) };
     let fixed = Parameters::default().with(fixed.0, fixed.1).with("preview", "true");
@@ -378,7 +379,7 @@ async fn set_default(context: &RequestContext<'_>) -> Result<Plan, Failure> {
 
 async fn remove_default(context: &RequestContext<'_>) -> Result<Plan, Failure> {
     let pattern = context.query.text("pattern").unwrap_or_default();
-    let options = default_of(context, &pattern)?.ok_or_else(|| policies::no_default(&pattern))?;
+    let options = default_of(context, &pattern).await?.ok_or_else(|| policies::no_default(&pattern))?;
     let blocks = vec![
         matching(&pattern, ", and their groups, no longer get this. Those that exist keep their policies."),
         Block::Text(policy::in_line(&options)),

@@ -4,6 +4,7 @@ use rivermark_inspect::peek::DryRunStep;
 use rivermark_inspect::policy::{
     DeadLetterAction, DeadLettersRequest, PolicyChange, PolicyTarget, TrialRequest,
 };
+use rivermark_inspect::question::PolicyRequest;
 use rivermark_inspect::{Failure, Text};
 
 use super::effects;
@@ -65,7 +66,7 @@ async fn of_redrive(
     target: &Target,
     request: DeadLettersRequest,
 ) -> Result<Vec<Block>, Failure> {
-    let report = context.user.policy(target.policy(), 0).await?;
+    let report = context.user.ask(PolicyRequest::of(target.policy())).await?;
     let mut steps = Vec::new();
     let mut bytes = 0;
     for letter in policies::letters(context.user, &report, request).await?.letters {

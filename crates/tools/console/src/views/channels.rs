@@ -1,13 +1,14 @@
 //! The channels that have subscribers.
 
 use rivermark_inspect::Failure;
+use rivermark_inspect::question::ChannelsRequest;
 use rivermark_output::human;
 
 use crate::context::RequestContext;
 use crate::html::{Block, Form, Grid, Heading, Input, Page, Row, Section, name, spans};
 
 pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
-    let channels = context.user.channels(context.query.text("match")).await?;
+    let channels = context.user.ask(ChannelsRequest { pattern: context.query.text("match") }).await?;
     let mut page = Page::live("Channels", "channels");
     page.subtitle =
         spans!["Channels and patterns that have subscribers on any node. Messages are not stored."];

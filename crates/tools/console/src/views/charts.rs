@@ -30,7 +30,7 @@ pub async fn section(
         group: target.and_then(|target| target.group.clone()),
         range,
     };
-    let Ok(series) = context.user.series(request).await else { return Ok(None) };
+    let Ok(series) = context.user.ask(request).await else { return Ok(None) };
     let occurs = |metric: &Metric| series.points.iter().filter_map(metric.value).any(|value| value > 0.0);
     let is_known = |metric: &Metric| series.points.iter().filter_map(metric.value).next().is_some();
     let has_groups =

@@ -13,7 +13,7 @@ use crate::html::{
 pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let query = context.query;
     let request = ClientsRequest::parse(context.query)?;
-    let listing = context.user.clients(request.clone()).await?;
+    let listing = context.user.ask(request.clone()).await?;
     let mut page = Page::live("Clients", "clients");
     let place = request.node.map(|node| format!(" to node {node}")).unwrap_or_default();
     page.subtitle = spans![

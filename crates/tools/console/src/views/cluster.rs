@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 
 use futures_util::join;
-use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals};
+use rivermark_inspect::status::{ClusterStatus, Finding, Health, ShardStatus, describe_left};
+use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, StreamColumn, Totals};
 use rivermark_output::human;
 use rivermark_wire::peer::NodeStatus;
 
 use super::{charts, lists, problems, resources, tables, verdict};
-use crate::backend::{Backend, Cluster, Shard};
+use crate::backend::Backend;
 use crate::context::{Action, RequestContext, Target};
 use crate::html::{
     Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, sentence, spans,
@@ -29,17 +30,12 @@ pub async fn page(backend: &dyn Backend, context: Result<RequestContext<'_>, Fai
     let mut page = Page::live("Cluster", "./");
     let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &context?).await });
     let now = backend.now();
-    let may_operate = may_operate && cluster.health != "down";
+    let status = &cluster.status;
+    let may_operate = may_operate && status.health != Health::Down;
     page.banners.insert(0, verdict::of_cluster(&cluster, now));
-    let hint =
-        |(what, advice): &(String, String)| Banner::new(Tone::Plain, sentence(what)).line(sentence(advice));
-    page.banners.extend(cluster.goal.iter().map(|(progress, blockers)| {
-        blockers
-            .iter()
-            .map(|text| sentence(text))
-            .fold(Banner::new(Tone::Plain, sentence(progress)), Banner::line)
-    }));
-    page.banners.extend(cluster.hints.iter().map(hint));
+    page.banners.extend(goal(status));
+    let hint = |hint: &Finding| Banner::new(Tone::Plain, sentence(&hint.what)).line(sentence(&hint.advice));
+    page.banners.extend(status.hints.iter().map(hint));
     match &losses {
         Ok(_) => {}
         Err(Failure::NotLoggedIn(_)) => {
@@ -56,20 +52,30 @@ pub async fn page(backend: &dyn Backend, context: Result<RequestContext<'_>, Fai
     // A button in every cell would distract from the states, so they appear only on request.
     let unlock =
         (may_operate && !is_unlocked).then(|| spans![Span::link("Move leaders or drain a node", "unlock")]);
-    page.sections.push(nodes(&cluster, may_operate && is_unlocked).aside(unlock.unwrap_or_default()));
-    page.sections.extend(resources::storage(&cluster));
-    page.sections.extend(resources::values(&cluster));
+    page.sections.push(nodes(status, may_operate && is_unlocked).aside(unlock.unwrap_or_default()));
+    page.sections.extend(resources::storage(status));
+    page.sections.extend(resources::values(status));
     page.sections.extend([
-        shards(&cluster, may_operate && is_unlocked),
+        shards(status, may_operate && is_unlocked),
         recent_events(events.chain(losses.unwrap_or_default()).collect(), shows_all_events, now),
     ]);
     page
 }
 
+/// The goal that the cluster is carrying out: how much is left, what blocks it, and its migrations.
+fn goal(status: &ClusterStatus) -> Option<Banner> {
+    let goal = status.goal.as_ref()?;
+    let headline = format!("goal: {}; {}", goal.description, describe_left(goal));
+    let details = goal.blockers.iter().cloned().chain(status.migrations.iter().map(ToString::to_string));
+    Some(
+        details.map(|text| sentence(&text)).fold(Banner::new(Tone::Plain, sentence(&headline)), Banner::line),
+    )
+}
+
 /// Returns the latest losses of entries, as events.
 async fn add_streams(page: &mut Page, context: &RequestContext<'_>) -> Result<Vec<(u64, Line)>, Failure> {
-    let top_groups = |sort, limit| context.user.groups(ListRequest { sort, limit, ..ListRequest::default() });
-    let top_streams = context.user.streams(ListRequest { limit: ROWS, ..ListRequest::default() });
+    let top_groups = |sort, limit| context.user.ask(ListRequest { sort, limit, ..ListRequest::default() });
+    let top_streams = context.user.ask(ListRequest::<StreamColumn> { limit: ROWS, ..ListRequest::default() });
     let (streams, groups, groups_with_losses, charts) = join!(
         top_streams,
         top_groups(GroupColumn::State, PROBLEM_GROUPS_SHOWN),
@@ -133,7 +139,7 @@ fn tiles(streams: &Totals, groups: &Totals) -> Vec<Tile> {
     ]
 }
 
-fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
+fn nodes(cluster: &ClusterStatus, may_operate: bool) -> Section {
     let row = |node: &NodeStatus| {
         let (state, tone) = match (node.reachable, node.is_draining) {
             (false, _) => ("unreachable", Tone::Bad),
@@ -164,10 +170,16 @@ fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
     )
 }
 
-fn shards(cluster: &Cluster, may_operate: bool) -> Section {
+fn shards(cluster: &ClusterStatus, may_operate: bool) -> Section {
     let grid = |nodes: &[NodeStatus]| {
-        let row = |shard: &Shard| {
-            let purpose = if shard.id == 0 { Some("metadata") } else { shard.inactive };
+        let row = |shard: &ShardStatus| {
+            let purpose = if shard.id == 0 {
+                Some("metadata")
+            } else if shard.state.is_active() {
+                None
+            } else {
+                Some(shard.state.name())
+            };
             let purpose = Span::Muted(purpose.map(|word| format!(" {word}")).unwrap_or_default());
             let mut cells = vec![spans![format!("Shard {}", shard.id), purpose]];
             cells.extend(nodes.iter().map(|node| replica(shard, node.id, may_operate)));
@@ -187,14 +199,12 @@ fn shards(cluster: &Cluster, may_operate: bool) -> Section {
     )])
 }
 
-fn replica(shard: &Shard, node: u64, may_operate: bool) -> Line {
-    let Some(replica) = shard.replicas.iter().find(|replica| replica.node == node) else { return spans![] };
+fn replica(shard: &ShardStatus, node: u64, may_operate: bool) -> Line {
+    let Some(replica) = shard.all_replicas().find(|replica| replica.node == node) else { return spans![] };
     let (role, tone) = match (&*replica.role, replica.lag) {
-        (role, _) if shard.inactive.is_some() => (role.to_owned(), Tone::Plain),
+        (role, _) if !shard.state.is_active() => (role.to_owned(), Tone::Plain),
         ("leader", _) => ("leader".to_owned(), Tone::Good),
-        ("follower", Some(lag)) if replica.is_behind => {
-            (format!("lags by {}", human::count(lag)), Tone::Warn)
-        }
+        ("follower", Some(lag)) if replica.lags => (format!("lags by {}", human::count(lag)), Tone::Warn),
         ("follower" | "candidate", _) if shard.leader.is_none() => ("no leader".to_owned(), Tone::Warn),
         ("follower", _) => ("follower".to_owned(), Tone::Plain),
         ("learner", _) => ("catching up".to_owned(), Tone::Warn),

@@ -1,6 +1,7 @@
 //! The dead letters of one group.
 
 use rivermark_inspect::policy::{DeadLetter, DeadLetters, DeadLettersRequest};
+use rivermark_inspect::question::PolicyRequest;
 use rivermark_inspect::{Failure, Gap, Id, link};
 
 use super::{policy, tables, verdict};
@@ -12,7 +13,7 @@ pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let (target, group) = context.group()?;
     let is_oldest_first = context.query.flag("oldest")?;
     let from = context.query.span("from")?.map(|(first, last)| if is_oldest_first { first } else { last });
-    let report = context.user.policy(target.policy(), 0).await?;
+    let report = context.user.ask(PolicyRequest::of(target.policy())).await?;
     let request = DeadLettersRequest { from, reverse: !is_oldest_first, ..target.letters() };
     let found = policies::letters(context.user, &report, request).await?;
     let stream = Target { stream: found.stream.clone(), db: target.db, group: None };

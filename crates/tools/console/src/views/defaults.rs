@@ -1,14 +1,15 @@
 //! The default policies, and the way to a policy for a group that does not exist yet.
 
 use rivermark_inspect::policy::{DefaultPolicyRow, PolicyOption};
+use rivermark_inspect::question::DefaultPoliciesRequest;
 use rivermark_inspect::{Failure, Parameters};
 
 use super::policy;
 use crate::context::{Action, PolicyAction, RequestContext};
 use crate::html::{Block, Form, Grid, Heading, Input, Line, Page, Row, Section, Span, name, spans};
 
-pub fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
-    let defaults = context.user.default_policies()?;
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let defaults = context.user.ask(DefaultPoliciesRequest).await?;
     let mut page = Page::live("Default policies", "policies");
     page.subtitle =
         spans!["A stream or a group gets a copy when it is created. The longest pattern that matches wins."];

@@ -13,7 +13,7 @@ pub fn link_to(target: &Target) -> Span {
 pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let target = context.stream()?;
     let from = context.query.span("from")?.map(|(first, _)| first);
-    let found = context.user.entries(EntriesRequest { delayed: true, from, ..target.entries() }).await?;
+    let found = context.user.ask(EntriesRequest { delayed: true, from, ..target.entries() }).await?;
     let mut page = Page::live("Delayed entries", "streams");
     page.subtitle = spans!["Of ", context.stream_link(&target), ", the earliest first"];
     page.banners.extend(verdict::of_gaps(&found.gaps, context.now));
@@ -29,7 +29,9 @@ pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
         form.grid = Some(grid);
         blocks.push(Block::Form(form.choice("Cancel the selected", Action::DeleteEntries.word())));
     }
-    if let Some(next) = found.entries.last().and_then(|entry| entry.id.0.successor()).filter(|_| found.more) {
+    if found.more
+        && let Some(next) = found.entries.last().and_then(|entry| entry.id.0.successor())
+    {
         let href = link("delayed", &target.parameters().with("from", next.to_string()));
         blocks.push(Block::Footer(spans![Span::link("Next", href)]));
     }

@@ -19,7 +19,7 @@ fn id(context: &RequestContext<'_>) -> Result<Id, Failure> {
 /// With the group if the link names one that has the entry pending, because only the group may still have its fields.
 async fn holder(context: &RequestContext<'_>, id: Id) -> Result<Target, Failure> {
     let Ok((target, _)) = context.group() else { return context.stream() };
-    let found = context.user.entries(EntriesRequest { ids: vec![id], ..target.entries() }).await;
+    let found = context.user.ask(EntriesRequest { ids: vec![id], ..target.entries() }).await;
     let has_fields = found.is_ok_and(|found| found.entries.iter().any(|entry| !entry.fields.is_empty()));
     Ok(if has_fields { target } else { target.whole() })
 }
@@ -28,7 +28,7 @@ pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let target = context.stream()?;
     let id = id(context)?;
     let around =
-        |from, to| context.user.entries(EntriesRequest { from, to, limit: NEIGHBOURS, ..target.entries() });
+        |from, to| context.user.ask(EntriesRequest { from, to, limit: NEIGHBOURS, ..target.entries() });
     let holder = holder(context, id).await?;
     let opened = EntriesRequest {
         bytes_max: Some(SHOWN_BYTES_MAX),
@@ -36,7 +36,7 @@ pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
         ..holder.whole_entry(id)
     };
     let (found, newer, older) =
-        try_join!(context.user.entries(opened), around(Some(id), None), around(None, Some(id)))?;
+        try_join!(context.user.ask(opened), around(Some(id), None), around(None, Some(id)))?;
     let mut page = Page { tab: "streams", ..Page::dialog(&format!("Entry {id}")) };
     page.subtitle = spans!["In ", context.stream_link(&target)];
     page.banners.extend(verdict::of_gaps(&found.gaps, context.now));
@@ -44,13 +44,11 @@ pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
         page.subtitle
             .0
             .extend(id.time().iter().flat_map(|at| [", added at ".into(), Span::time(*at, context.now)]));
-        let deletion = context
-            .offered(&[Action::DeleteEntries], &target, &found.gaps)
-            .pop()
-            .filter(|_| holder.group.is_none());
-        page.actions
-            .0
-            .extend(deletion.map(|action| action.button(target.parameters().with("id", id.to_string()))));
+        if holder.group.is_none()
+            && let Some(deletion) = context.offered(&[Action::DeleteEntries], &target, &found.gaps).pop()
+        {
+            page.actions.0.push(deletion.button(target.parameters().with("id", id.to_string())));
+        }
         page.sections = fields(&holder, entry, context.query.number("switch", 0..=SHOWN_FIELDS_MAX)?);
     } else {
         let gone = Banner::new(Tone::Warn, spans!["This entry is not in the stream."]);
@@ -83,10 +81,11 @@ fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Sectio
         let size = human::bytes(*bytes)
             + &decoded.map(|decoded| format!(" of {}", decoded.encoding)).unwrap_or_default();
         let mut blocks = vec![Block::Code(shown)];
-        if decoded
-            .filter(|_| !is_switched)
-            .map_or(*bytes > value.0.len() as u64, |decoded| decoded.is_clipped)
-        {
+        let is_clipped = match decoded {
+            Some(decoded) if !is_switched => decoded.is_clipped,
+            _ => *bytes > value.0.len() as u64,
+        };
+        if is_clipped {
             blocks.push(Block::Text(spans!["The value is truncated here. Download it to see all of it."]));
         }
         sections.push(Section::new(&name(field), blocks).aside(spans![
@@ -113,7 +112,7 @@ fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Sectio
 pub async fn download(context: &RequestContext<'_>) -> Result<(String, Text), Failure> {
     let id = id(context)?;
     let place = context.query.number("field", 0..=u32::MAX as usize)?.unwrap_or(0);
-    let found = context.user.entries(holder(context, id).await?.whole_entry(id)).await?;
+    let found = context.user.ask(holder(context, id).await?.whole_entry(id)).await?;
     let field = found.entries.first().and_then(|entry| entry.fields.get(place));
     let (_, value) =
         field.ok_or_else(|| Failure::Missing(format!("there is no entry {id} with that field")))?;

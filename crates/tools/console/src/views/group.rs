@@ -20,7 +20,7 @@ const FAILED_SHOWN: usize = 10;
 
 pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let (target, group) = context.group()?;
-    let listing = context.user.groups(target.groups()).await?;
+    let listing = context.user.ask(target.groups()).await?;
     let row = listing.rows.first().ok_or_else(|| Failure::no_group(&target.stream, &group))?;
     let mut page = Page::live(&name(&group), "groups");
     page.subtitle = spans![
@@ -127,11 +127,13 @@ async fn pending(
     let failed = context.query.flag("failed")?;
     let from = context.query.span("from")?.map(|(first, _)| first);
     let state = context.query.job_state()?;
-    let found = context.user.entries(EntriesRequest { failed, from, state, ..target.entries() }).await?;
+    let found = context.user.ask(EntriesRequest { failed, from, state, ..target.entries() }).await?;
     let is_by_id = failed || from.is_some() || state.is_some();
     let mut blocks =
         vec![Block::Text(state_links(target, state, has_policy)), selectable(context, target, &found)];
-    if let Some(next) = found.entries.last().and_then(|entry| entry.id.0.successor()).filter(|_| found.more) {
+    if found.more
+        && let Some(next) = found.entries.last().and_then(|entry| entry.id.0.successor())
+    {
         let (label, from) =
             if is_by_id { ("Next", next.to_string()) } else { ("Page through all by id", "0".to_owned()) };
         blocks.push(Block::Footer(spans![Span::link(
@@ -187,7 +189,7 @@ fn selectable(context: &RequestContext<'_>, target: &Target, found: &Entries) ->
 pub async fn failed(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let request =
         ListRequest { sort: GroupColumn::Failed, limit: FAILED_SHOWN + 1, ..ListRequest::default() };
-    let mut listing = context.user.groups(request).await?;
+    let mut listing = context.user.ask(request).await?;
     listing.rows.retain(|row| row.failed > 0);
     let mut page = Page::live("Failed entries", "failed");
     page.subtitle = spans![
@@ -211,7 +213,7 @@ async fn failed_in(context: &RequestContext<'_>, row: &GroupRow) -> Section {
     let target = Target::of(row);
     let block = match context
         .user
-        .entries(EntriesRequest { failed: true, limit: FAILED_SHOWN, ..target.entries() })
+        .ask(EntriesRequest { failed: true, limit: FAILED_SHOWN, ..target.entries() })
         .await
     {
         Ok(found) => selectable(context, &target, &found),

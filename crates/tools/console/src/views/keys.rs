@@ -20,7 +20,7 @@ pub async fn list(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let before = context.query.number("shown", 0..=ROWS - 1)?.unwrap_or(0);
     let query = context.query.without(&["shown"]);
     let request = KeysRequest { limit: ROWS - before, ..KeysRequest::parse(&query)? };
-    let listing = context.user.keys(request).await?;
+    let listing = context.user.ask(request).await?;
     let mut page = Page { tab: "keys", continuation: Some(String::new()), ..Page::dialog("Keys") };
     page.subtitle = spans!["Streams and values of all databases, in no particular order"];
     page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
@@ -73,7 +73,7 @@ pub async fn value(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let target = context.stream()?;
     let offset = context.query.number("offset", 0..=u32::MAX as usize)?.unwrap_or(0);
     let whole = ValueRequest { offset, limit: ROWS, ..ValueRequest::of(target.stream.clone(), target.db) };
-    let read = |bytes_max| context.user.value(ValueRequest { bytes_max: Some(bytes_max), ..whole.clone() });
+    let read = |bytes_max| context.user.ask(ValueRequest { bytes_max: Some(bytes_max), ..whole.clone() });
     let mut found = read(MEMBER_BYTES_MAX).await?;
     if found.row.kind.0 == KeyType::Value(ValueType::String) && found.members.iter().any(is_clipped) {
         found = read(STRING_BYTES_MAX).await?;

@@ -1,6 +1,7 @@
 //! All streams and all groups, filtered, sorted and paged by the server.
 
 use rivermark_inspect::{Column, Failure, GroupState, ListRequest, Listing, Parameters, Text, link};
+use rivermark_inspect::{GroupColumn, StreamColumn};
 use rivermark_output::human;
 
 use super::{tables, verdict};
@@ -8,8 +9,8 @@ use crate::context::{Action, RequestContext};
 use crate::html::{Block, Form, Grid, Heading, Input, Page, Section, Span, counted, sentence, spans};
 
 pub async fn streams(context: &RequestContext<'_>) -> Result<Page, Failure> {
-    let request = request(context.query)?;
-    let listing = context.user.streams(request.clone()).await?;
+    let request: ListRequest<StreamColumn> = request(context.query)?;
+    let listing = context.user.ask(request.clone()).await?;
     let mut page = Page::live("Streams", "streams");
     page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
     page.banners.extend(verdict::of_invalid_times(listing.totals.invalid_times, None));
@@ -21,7 +22,9 @@ pub async fn streams(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let bytes = human::bytes(listing.totals.bytes);
     page.subtitle =
         spans![counted(listing.matched, "stream", "streams"), format!(" with {entries} in {bytes}")];
-    page.actions.0.extend(add_anywhere(context).filter(|_| listing.gaps.is_empty()));
+    if listing.gaps.is_empty() {
+        page.actions.0.extend(add_anywhere(context));
+    }
     let list = List { path: "streams", query: context.query, request: &request };
     let grid = Grid {
         headings: list.sortable(tables::stream_columns()),
@@ -32,16 +35,16 @@ pub async fn streams(context: &RequestContext<'_>) -> Result<Page, Failure> {
 }
 
 pub async fn groups(context: &RequestContext<'_>) -> Result<Page, Failure> {
-    let mut request = request(context.query)?;
+    let mut request: ListRequest<GroupColumn> = request(context.query)?;
     let mut abandoned = 0;
     if request.states.is_empty() {
         let count =
             ListRequest { states: vec![GroupState::Abandoned], offset: 0, limit: 0, ..request.clone() };
-        abandoned = context.user.groups(count).await?.matched;
+        abandoned = context.user.ask(count).await?.matched;
         request.states =
             GroupState::ALL.into_iter().filter(|state| *state != GroupState::Abandoned).collect();
     }
-    let listing = context.user.groups(request.clone()).await?;
+    let listing = context.user.ask(request.clone()).await?;
     let mut page = Page::live("Groups", "groups");
     page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
     let states = listing

@@ -2,9 +2,10 @@
 
 use std::cmp::Reverse;
 
+use rivermark_inspect::logs::{AclDenial, NodeLogs, SlowCommand, Timing};
+use rivermark_inspect::question::{LogsRequest, UsersRequest};
 use rivermark_inspect::{Failure, UserRow};
 
-use crate::backend::{AclDenial, NodeLogs, SlowCommand, Timing};
 use crate::context::RequestContext;
 use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, listed, name, sentence, spans};
 
@@ -34,7 +35,7 @@ fn millis(micros: u64) -> String {
 }
 
 pub async fn slow(context: &RequestContext<'_>) -> Result<Page, Failure> {
-    let logs = context.user.logs().await;
+    let logs = context.user.ask(LogsRequest).await?;
     let mut page = Page::live("Slow commands", "slow");
     page.subtitle =
         sentence("commands that took longer than `slowlog-log-slower-than`, including disk and quorum");
@@ -104,10 +105,10 @@ pub async fn users(context: &RequestContext<'_>) -> Result<Page, Failure> {
         ["User", "State", "Password"].map(Heading::text).into_iter().chain([Heading::wide("Rules")]);
     page.sections.push(Section::new(
         "Permissions",
-        [Block::Grid(Grid::new(headings, context.user.users()?.iter().map(user)))],
+        [Block::Grid(Grid::new(headings, context.user.ask(UsersRequest).await?.iter().map(user)))],
     ));
     if context.user.may("acl|log", 0, b"") {
-        let logs = context.user.logs().await;
+        let logs = context.user.ask(LogsRequest).await?;
         let refusals = largest(&logs, |logs| &logs.refusals, |refused| refused.at);
         let headings =
             ["Time", "Node", "User", "Count"].map(Heading::text).into_iter().chain([Heading::wide("Denied")]);

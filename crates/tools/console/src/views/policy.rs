@@ -3,6 +3,7 @@
 use rivermark_inspect::policy::{
     GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport, TrialRequest,
 };
+use rivermark_inspect::question::PolicyRequest;
 use rivermark_inspect::{Account, Failure, JobState, link};
 use rivermark_output::human;
 
@@ -27,10 +28,11 @@ pub fn letters_href(target: &Target) -> String {
 
 pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let target = Target { group: context.query.text("group"), ..context.stream()? };
-    let report = context.user.policy(target.policy(), GROUPS_SHOWN).await?;
-    let (mut page, actions) = match report.groups.first().filter(|_| target.group.is_some()) {
-        Some(row) => of_group(context, &target, row),
-        None => of_stream(context, &target, &report),
+    let report =
+        context.user.ask(PolicyRequest { target: target.policy(), groups_max: GROUPS_SHOWN }).await?;
+    let (mut page, actions) = match report.groups.first() {
+        Some(row) if target.group.is_some() => of_group(context, &target, row),
+        _ => of_stream(context, &target, &report),
     };
     let actions: Vec<Action> = actions.into_iter().map(Action::Policy).collect();
     let offered = context.offered(&actions, &target, &report.gaps);
@@ -255,10 +257,9 @@ fn due(at: u64, now: u64) -> String {
     format!("in {}", human::duration(at.saturating_sub(now)))
 }
 
-/// The sections on the page of a group or a stream. They are left out if the user may not see the policy, or the shard's nodes
-/// are of an earlier release.
+/// The sections on the page of a group or a stream. They are left out if the user may not see the policy.
 pub async fn summary(context: &RequestContext<'_>, target: &Target) -> Vec<Section> {
-    let Ok(report) = context.user.policy(target.policy(), 0).await else { return Vec::new() };
+    let Ok(report) = context.user.ask(PolicyRequest::of(target.policy())).await else { return Vec::new() };
     let mut links = spans![Span::link("Open the policy", href(target))];
     let mut state = Vec::new();
     if report.groups.first().is_some_and(has_dead_letters) {

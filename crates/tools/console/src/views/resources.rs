@@ -1,10 +1,12 @@
 //! The CPU, memory and disk of nodes, against their limits.
 
+use std::collections::BTreeMap;
+
+use rivermark_inspect::status::{ClusterStatus, ValueTotals};
 use rivermark_output::human;
 use rivermark_wire::peer::NodeStatus;
 use rivermark_wire::peer::StorageStatus;
 
-use crate::backend::Cluster;
 use crate::html::{Block, Grid, Heading, Line, Row, Section, Span, Tone, spans};
 
 const WARNING_PERCENT: u64 = 80;
@@ -58,7 +60,7 @@ fn meter(
     spans![Span::Meter(show_used(used), show_limit(limit), percent, tone)]
 }
 
-pub fn storage(cluster: &Cluster) -> Option<Section> {
+pub fn storage(cluster: &ClusterStatus) -> Option<Section> {
     let row = |node: &NodeStatus| {
         let storage = node.storage?;
         let stored = node.usage.map(|usage| Gauge { used: usage.stored_bytes, limit: usage.maxmemory_bytes });
@@ -75,12 +77,21 @@ pub fn storage(cluster: &Cluster) -> Option<Section> {
     (!rows.is_empty()).then(|| Section::new("Storage", [Block::Grid(Grid::new(headings, rows))]))
 }
 
-pub fn values(cluster: &Cluster) -> Option<Section> {
-    let rows = cluster.values.iter().map(|(kind, totals)| {
+pub fn values(cluster: &ClusterStatus) -> Option<Section> {
+    let mut by_type = BTreeMap::<&String, ValueTotals>::new();
+    for (kind, totals) in cluster.shards.iter().flat_map(|shard| &shard.values) {
+        let sum = by_type.entry(kind).or_default();
+        sum.keys += totals.keys;
+        sum.bytes += totals.bytes;
+    }
+    if by_type.is_empty() {
+        return None;
+    }
+    let rows = by_type.into_iter().map(|(kind, totals)| {
         Row::new(kind, [spans![kind.clone()], spans![totals.keys], spans![human::bytes(totals.bytes)]])
     });
     let headings = [Heading::text("Type"), Heading::numeric("Keys"), Heading::numeric("Memory")];
-    (!cluster.values.is_empty()).then(|| Section::new("Values", [Block::Grid(Grid::new(headings, rows))]))
+    Some(Section::new("Values", [Block::Grid(Grid::new(headings, rows))]))
 }
 
 /// For people: the memory for entries, the cache's hit ratio, the disk, and when it is full.

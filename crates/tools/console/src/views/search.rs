@@ -100,12 +100,12 @@ async fn search(
     let request = SearchRequest::parse(&typed.with("stream", &target.stream))?;
     let scope = EntriesRequest { from: request.scope.from, to: request.scope.to, limit, ..target.entries() };
     if scope.from.or(scope.to).is_some() && request.cursor.is_none() {
-        let newest = context.user.entries(EntriesRequest { limit: 1, ..target.entries() }).await?.entries;
+        let newest = context.user.ask(EntriesRequest { limit: 1, ..target.entries() }).await?.entries;
         for (entry, bound) in newest.iter().flat_map(|entry| [(entry, "from"), (entry, "to")]) {
             entry.id.check_position(&context.query.word(bound).unwrap_or_default())?;
         }
     }
-    context.user.search(SearchRequest { scope, ..request }).await
+    context.user.ask(SearchRequest { scope, ..request }).await
 }
 
 fn show(
@@ -132,7 +132,9 @@ fn show(
             .with("searched", total.searched.to_string())
             .with("matched", total.matched.to_string())
     });
-    if let Some(next) = next.clone().filter(|_| total.shown < ROWS) {
+    if let Some(next) = next.clone()
+        && total.shown < ROWS
+    {
         page.continuation = Some(link("search", &next.with("shown", total.shown.to_string())));
     }
     page.banners.extend(results.gaps.iter().map(|gap| {
@@ -164,7 +166,7 @@ fn show(
 
 /// Says how far the search has come.
 fn extent(searched: u64, results: &SearchResults, now: u64) -> Line {
-    let Some(reached) = results.searched_to.filter(|_| results.cursor.is_some()) else {
+    let (Some(reached), Some(_)) = (results.searched_to, &results.cursor) else {
         return spans![format!("Search complete: {} searched", counted(searched, "entry", "entries"))];
     };
     let all = searched + results.remaining.unwrap_or(0);

@@ -16,7 +16,7 @@ pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let target = context.stream()?;
     let after = context.query.span("after")?.map(|(id, _)| id);
     let mut page = Page { refresh_ms: Some(1000), ..Page::live(&target.stream_label(), "streams") };
-    let detail = context.user.detail(target.detail(after)).await?;
+    let detail = context.user.ask(target.detail(after)).await?;
     let row = &detail.row;
     let leader = detail.leader.map(|node| format!(", led by node {node}")).unwrap_or_default();
     page.subtitle = spans![format!("Stream in shard {}{leader}", row.shard)];
@@ -90,24 +90,24 @@ async fn entries(
     // Entries that arrive after `detail` was read are left to the next refresh, so that its count stays exact.
     let request = EntriesRequest { to: to.or(Some(newest)), ..target.entries() };
     let page_size = request.limit;
-    let mut found = context
-        .user
-        .entries(EntriesRequest { limit: after.map_or(page_size, |_| DRAWN_MAX), ..request })
-        .await?;
+    let mut found =
+        context.user.ask(EntriesRequest { limit: after.map_or(page_size, |_| DRAWN_MAX), ..request }).await?;
     let oldest = found.entries.last().map(|entry| entry.id);
     let from_here = |id: Id| format!("{}&to={id}", target.href());
     found.entries.retain(|entry| Some(entry.id) > after);
     let mut grid = tables::entries(target, &found.entries, context.now);
     let added = after.and(detail.entries_above_cut);
     let skipped = added.unwrap_or(0).saturating_sub(DRAWN_MAX as u64);
-    if let Some(next) = oldest.and_then(|id| id.0.predecessor()).filter(|_| skipped > 0) {
+    if skipped > 0
+        && let Some(next) = oldest.and_then(|id| id.0.predecessor())
+    {
         let link = Span::Link(counted(skipped, "more entry", "more entries"), from_here(Id(next)));
         grid.rows.push(Row::new(
             next,
             [spans![link], spans![], spans![Span::Muted("arrived too fast to show".to_owned())]],
         ));
     }
-    let drawn = found.entries.first().map(|entry| entry.id).or(after).filter(|_| to.is_none());
+    let drawn = if to.is_none() { found.entries.first().map(|entry| entry.id).or(after) } else { None };
     grid.feed = drawn.map(|newest| Feed { newest: newest.to_string(), added });
     let input = Input::new("text", "to", "Go back to an id or a time (UTC)")
         .hint("2026-02-09T10:00")
@@ -124,8 +124,12 @@ async fn entries(
         Block::Form(Form::get(&target.href()).input(input).button("Go")),
         if after.is_some() { Block::Grid(grid) } else { Block::grid_or(grid, if_empty) },
     ];
-    let older = oldest.filter(|_| found.more && detail.row.entries > page_size as u64);
-    blocks.extend(older.map(|id| Block::Footer(spans![Span::link("Older entries", from_here(id))])));
+    if let Some(id) = oldest
+        && found.more
+        && detail.row.entries > page_size as u64
+    {
+        blocks.push(Block::Footer(spans![Span::link("Older entries", from_here(id))]));
+    }
     let aside =
         if to.is_some() { Span::link("Back to the newest", target.href()) } else { "Newest first".into() };
     Ok(Section::new("Entries", blocks).aside(spans![aside]))

@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 
+use rivermark_inspect::status::{Finding, Health, ShardStatus};
 use rivermark_inspect::{Gap, GroupRow, GroupState, Totals};
 use rivermark_output::human;
 
-use crate::backend::{Cluster, Shard};
+use crate::backend::Cluster;
 use crate::html::{Banner, Line, Span, Tone, counted, listed, sentence, spans};
 
 /// The page warns of a long wait when the alert rules do, even if the group works.
@@ -27,33 +28,34 @@ fn shards(ids: &[u32], one: &str, many: &str) -> String {
 }
 
 /// How many more of its nodes a shard can lose; negative if it has lost its majority.
-fn failures_tolerated(shard: &Shard) -> i64 {
+fn failures_tolerated(shard: &ShardStatus) -> i64 {
     let voters =
-        shard.replicas.iter().filter(|replica| matches!(&*replica.role, "leader" | "follower" | "candidate"));
-    voters.count() as i64 - (shard.replicas.len() as i64 / 2 + 1)
+        shard.all_replicas().filter(|replica| matches!(&*replica.role, "leader" | "follower" | "candidate"));
+    voters.count() as i64 - (shard.all_replicas().count() as i64 / 2 + 1)
 }
 
 pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
-    let ids = |is: fn(&Shard) -> bool| -> Vec<u32> {
-        cluster.active_shards().filter(|shard| is(shard)).map(|shard| shard.id).collect()
+    let status = &cluster.status;
+    let ids = |is: fn(&ShardStatus) -> bool| -> Vec<u32> {
+        status.active_shards().filter(|shard| is(shard)).map(|shard| shard.id).collect()
     };
     let stopped = ids(|shard| failures_tolerated(shard) < 0);
     let at_risk = ids(|shard| failures_tolerated(shard) == 0);
     let electing = ids(|shard| failures_tolerated(shard) >= 0 && shard.leader.is_none());
-    let lost: Vec<u64> = cluster.nodes.iter().filter(|node| !node.reachable).map(|node| node.id).collect();
-    let (tone, health, meaning) = match cluster.health {
-        _ if cluster.shards.is_empty() => {
+    let lost: Vec<u64> = status.nodes.iter().filter(|node| !node.reachable).map(|node| node.id).collect();
+    let (tone, health, meaning) = match status.health {
+        _ if status.shards.is_empty() => {
             (Tone::Warn, "starting", "This node has been waiting for the others since ")
         }
-        "healthy" => (Tone::Good, "healthy", "No problems since "),
-        "degraded" if stopped.is_empty() => {
+        Health::Healthy => (Tone::Good, "healthy", "No problems since "),
+        Health::Degraded if stopped.is_empty() => {
             (Tone::Warn, "degraded", "All streams are still reachable. The problem began at ")
         }
         _ => (Tone::Bad, "down", "The outage began at "),
     };
     let cause = if lost.is_empty() { String::new() } else { format!(": {}", unresponsive(&lost)) };
     let mut banner = Banner::new(tone, spans![format!("The cluster is {health}{cause}.")]);
-    banner.lines.push(spans![meaning, Span::time(cluster.since, now), "."]);
+    banner.lines.push(spans![meaning, Span::time(now.saturating_sub(status.for_ms), now), "."]);
     let mut say = |text: String| banner.lines.push(sentence(&text));
     if !stopped.is_empty() {
         say(format!("{} no commands without a majority of nodes", shards(&stopped, "accepts", "accept")));
@@ -61,16 +63,19 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
     if !electing.is_empty() {
         say(format!("{} a leader", shards(&electing, "is electing", "are electing")));
     }
-    match cluster.active_shards().map(failures_tolerated).min() {
-        _ if cluster.nodes.len() == 1 => say("with a single node, any failure stops the cluster".to_owned()),
+    match status.active_shards().map(failures_tolerated).min() {
+        _ if status.nodes.len() == 1 => say("with a single node, any failure stops the cluster".to_owned()),
         _ if !at_risk.is_empty() => say(format!("{} at the next failure", shards(&at_risk, "stops", "stop"))),
         Some(count @ 1..) => {
             say(format!("it would survive the loss of {}", counted(count.unsigned_abs(), "node", "nodes")))
         }
         _ => {}
     }
-    for (what, advice) in &cluster.findings {
-        say(format!("{what}: {advice}"));
+    for Finding { kind, what, advice, .. } in &status.findings {
+        // The banner says these in its own words.
+        if kind != "node-unreachable" && kind != "no-leader" {
+            say(format!("{what}: {advice}"));
+        }
     }
     if let Some(node) = most_needed(cluster) {
         say(format!("bring back node {node} first, then the others"));
@@ -88,11 +93,12 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
 
 /// The lost node that the most stopped shards need. Among equals, the one seen last has the least to catch up on.
 fn most_needed(cluster: &Cluster) -> Option<u64> {
+    let status = &cluster.status;
     let needs = |node: u64| {
-        let stopped = cluster.active_shards().filter(|shard| failures_tolerated(shard) < 0);
-        stopped.filter(|shard| shard.replicas.iter().any(|replica| replica.node == node)).count()
+        let stopped = status.active_shards().filter(|shard| failures_tolerated(shard) < 0);
+        stopped.filter(|shard| shard.all_replicas().any(|replica| replica.node == node)).count()
     };
-    let lost = cluster.nodes.iter().filter(|node| !node.reachable && needs(node.id) > 0);
+    let lost = status.nodes.iter().filter(|node| !node.reachable && needs(node.id) > 0);
     lost.max_by_key(|node| (needs(node.id), cluster.seen_at.get(&node.id), Reverse(node.id)))
         .map(|node| node.id)
 }
@@ -136,7 +142,7 @@ pub fn of_groups(totals: &Totals, now: u64) -> Option<Banner> {
 pub fn of_group(row: &GroupRow, now: u64) -> Banner {
     let is_late = waits_long(
         row.oldest_undelivered_at,
-        row.oldest_pending_at.filter(|_| row.ack_wait_ms.is_none()),
+        if row.ack_wait_ms.is_none() { row.oldest_pending_at } else { None },
         now,
     );
     let fine = if row.lost.is_some() { Tone::Good } else { Tone::Plain };
@@ -197,26 +203,29 @@ pub fn of_invalid_times(count: u64, details: impl IntoIterator<Item = Line>) -> 
 
 #[cfg(test)]
 mod tests {
-    use rivermark_wire::peer::NodeStatus;
+    use rivermark_inspect::status::{ClusterStatus, NodeStatus, ReplicaReport, ShardState};
 
     use super::*;
-    use crate::backend::Replica;
 
-    fn banner_text(health: &'static str, lost: &[u64]) -> String {
+    fn banner_text(health: Health, lost: &[u64]) -> String {
         let replica = |node: u64| {
             let role = if lost.contains(&node) { "unreachable" } else { "follower" };
-            Replica { node, role: role.to_owned(), ..Replica::default() }
+            ReplicaReport { node, role: role.to_owned(), ..ReplicaReport::default() }
         };
-        let shard = |(id, nodes): (u32, [u64; 3])| Shard {
+        let shard = |(id, nodes): (u32, [u64; 3])| ShardStatus {
             id,
             leader: Some(1),
             replicas: nodes.map(replica).into(),
-            inactive: None,
+            ..ShardStatus::default()
         };
         // The shard has no majority yet, which must not show in any verdict.
-        let forming =
-            Shard { id: 4, replicas: vec![Replica::default(); 3], inactive: Some("forming"), leader: None };
-        let cluster = Cluster {
+        let forming = ShardStatus {
+            id: 4,
+            replicas: vec![ReplicaReport::default(); 3],
+            state: ShardState::Forming,
+            ..ShardStatus::default()
+        };
+        let status = ClusterStatus {
             health,
             nodes: (1..=5)
                 .map(|id| NodeStatus { id, reachable: !lost.contains(&id), ..NodeStatus::default() })
@@ -226,9 +235,10 @@ mod tests {
                 .into_iter()
                 .chain([forming])
                 .collect(),
-            ..Cluster::default()
+            ..ClusterStatus::default()
         };
-        let Banner { headline, lines, commands, .. } = of_cluster(&cluster, 0);
+        let Banner { headline, lines, commands, .. } =
+            of_cluster(&Cluster { status, ..Cluster::default() }, 0);
         [headline].iter().chain(&lines).map(ToString::to_string).chain(commands).collect()
     }
 
@@ -265,13 +275,13 @@ mod tests {
     #[test]
     fn the_verdict_names_the_impact_of_the_next_failure_and_the_fix() {
         for (health, lost, expected) in [
-            ("healthy", &[][..], "survive the loss of 1 node"),
-            ("degraded", &[2], "Shards 1 and 3 stop at the next failure."),
-            ("degraded", &[2], "replace-node 2"),
-            ("degraded", &[4], "Shard 2 stops at"),
-            ("down", &[2, 3, 4], "Bring back node 3 first"),
+            (Health::Healthy, &[][..], "survive the loss of 1 node"),
+            (Health::Degraded, &[2], "Shards 1 and 3 stop at the next failure."),
+            (Health::Degraded, &[2], "replace-node 2"),
+            (Health::Degraded, &[4], "Shard 2 stops at"),
+            (Health::Down, &[2, 3, 4], "Bring back node 3 first"),
             // A leader takes a moment to notice that it has lost its majority.
-            ("degraded", &[3, 4], "is down: nodes 3 and 4 are not responding"),
+            (Health::Degraded, &[3, 4], "is down: nodes 3 and 4 are not responding"),
         ] {
             assert!(banner_text(health, lost).contains(expected), "{}", banner_text(health, lost));
         }

@@ -7,6 +7,7 @@ use rivermark_commands::policy::JobState;
 use rivermark_commands::query::Direction;
 use rivermark_commands::{Command, Rejection, dead_letter};
 use rivermark_stream::inspect::{EntryView, GroupView, PendingView, StreamView};
+use rivermark_stream::preview;
 use rivermark_types::{EntryId, GroupName};
 use serde::{Deserialize, Serialize};
 
@@ -101,20 +102,21 @@ impl Peek<'_> {
             let commands =
                 steps.iter().map(|step| command(step, view, &group, parse)).collect::<Result<Vec<_>, _>>()?;
             // Timers that are due anyway are no effect of the change.
-            let before = self
-                .machine
-                .after(&[], self.now, self.blobs)
+            let before = preview::after(self.machine, &[], self.now, self.blobs)
                 .ok()
                 .and_then(Result::ok)
                 .ok_or_else(unreadable)?;
-            let after = match before.after(&commands, self.now, self.blobs).map_err(|_| unreadable())? {
-                Ok(after) => after,
-                Err(rejection) => return Ok(Err(rejection)),
-            };
+            let after =
+                match preview::after(&before, &commands, self.now, self.blobs).map_err(|_| unreadable())? {
+                    Ok(after) => after,
+                    Err(rejection) => return Ok(Err(rejection)),
+                };
             let [old, new] = [&before, &after].map(|machine| machine.view_of(view.key, self.now, self.blobs));
             let mut run = compare(old.ok_or_else(unreadable)?, new);
             run.is_partial = after.next_deadline().is_some_and(|deadline| deadline <= self.now);
-            run.kept = run.kept.filter(|_| may(Visibility::Stream) || may(Visibility::Entries));
+            if !may(Visibility::Stream) && !may(Visibility::Entries) {
+                run.kept = None;
+            }
             run.groups.retain(|it| may(Visibility::Groups) || target.group.as_ref() == Some(&it.group));
             run.groups_left_out = run.groups.len().saturating_sub(GROUPS_MAX) as u64;
             run.groups.truncate(GROUPS_MAX);

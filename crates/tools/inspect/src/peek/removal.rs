@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use rivermark_commands::command::QueueCommand;
 use rivermark_stream::inspect::StreamView;
+use rivermark_stream::preview;
 use rivermark_types::{EntryId, GroupName};
 
 use super::Peek;
@@ -32,7 +33,7 @@ impl Peek<'_> {
                 commands.push(parse(&words)?);
             }
             let Ok(machine) =
-                self.machine.after(&commands, self.now, self.blobs).map_err(|_| unreadable())?
+                preview::after(self.machine, &commands, self.now, self.blobs).map_err(|_| unreadable())?
             else {
                 // A change that the shard refuses removes nothing.
                 return Ok(Removal { entries: before.length, ..Removal::default() });

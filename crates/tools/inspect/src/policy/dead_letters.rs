@@ -86,8 +86,6 @@ impl DeadLetters {
         }
         all.letters.sort_by(|one, other| order(&one.id, &other.id));
         if !request.ids.is_empty() {
-            // A node of an earlier release ignores them.
-            all.letters.retain(|letter| request.ids.contains(&letter.id));
             return all;
         }
         // Two streams may have the same id, and the next page could not begin between them.

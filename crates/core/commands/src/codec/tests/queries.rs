@@ -58,7 +58,6 @@ pub(super) fn query() -> impl Strategy<Value = Query> {
     });
     prop_oneof![
         4 => stream_query(),
-        1 => (key(), trim()).prop_map(|(key, trim)| Query::TryTrim(XTrim { key, trim })),
         1 => vec(key(), 0..3).prop_map(Query::Exists),
         1 => key().prop_map(Query::KeyType),
         1 => (key(), form).prop_map(|(key, form)| Query::TimeToLive(TimeToLive { key, form })),

@@ -14,10 +14,11 @@ use rivermark_types::{StreamKey, versions};
 use super::sender::post_barrier;
 use crate::commands::queue::dead_letters;
 use crate::commands::rename::put;
-use crate::commands::{Change, integer, transaction};
+use crate::commands::{Change, transaction};
 use crate::keyspace::object::Object;
 use crate::outbox::inbox::ArrivingStream;
 use crate::outbox::sharing::shared_stream;
+use crate::queries::integer;
 use crate::snapshot::RestoreError;
 
 pub(super) fn deliver(

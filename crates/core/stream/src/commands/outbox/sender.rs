@@ -10,8 +10,9 @@ use rivermark_commands::{BlobResult, Effect, Outcome, Rejection};
 use rivermark_types::{ShardId, Slot, StreamKey};
 
 use crate::commands::rename::put;
-use crate::commands::{Change, integer, transaction};
+use crate::commands::{Change, transaction};
 use crate::outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
+use crate::queries::integer;
 
 pub(super) fn post(
     change: &mut Change<'_>,

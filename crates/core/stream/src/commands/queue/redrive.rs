@@ -7,7 +7,8 @@ use rivermark_commands::{BlobResult, Blobs, Fields, Outcome, Rejection};
 use rivermark_types::{EntryId, StreamKey};
 
 use super::dead_letters::{self, Path, fits, path, send};
-use crate::commands::{Change, integer};
+use crate::commands::Change;
+use crate::queries::integer;
 use crate::stream::Stream;
 use crate::stream::account::End;
 use crate::stream::entries::Finder;

@@ -11,7 +11,6 @@ use rivermark_types::{StreamKey, versions};
 
 use crate::commands::{self, Change};
 use crate::keyspace::Keyspace;
-use crate::machine::Machine;
 use crate::queues::QueueState;
 
 /// Whether the stream has FULL-ERROR, or would be created with it.
@@ -34,16 +33,7 @@ pub(crate) fn refusal(change: &Change<'_>, steps: &[Step]) -> BlobResult<Option<
     if deciding.is_empty() {
         return Ok(None);
     }
-    let mut copy = Machine {
-        keyspace: copy_for(change.keyspace, &deciding),
-        queues: change.queues.clone(),
-        bounds: change.bounds.clone(),
-        version: *change.version,
-        last_blob: change.context.last_id.get(),
-        section_blocks_max: change.context.section_blocks_max,
-        ..Machine::new(*change.settings)
-    };
-    let (refusal, ..) = copy.change(change.stamp, change.context.blobs, |trial, _| {
+    change.on_copy(copy_for(change.keyspace, &deciding), |trial| {
         for (step, command) in deciding {
             let outcome = commands::apply(trial, command)
                 .inspect_err(|_| change.context.note_failed_step(Some(step)))?;
@@ -52,8 +42,7 @@ pub(crate) fn refusal(change: &Change<'_>, steps: &[Step]) -> BlobResult<Option<
             }
         }
         Ok(None)
-    })?;
-    Ok(refusal)
+    })
 }
 
 /// A change copies all idempotent ids of a stream, so the copy has only those that the commands name.

@@ -5,7 +5,7 @@ use rivermark_commands::{BlobResult, Outcome};
 
 use crate::commands::{self, Change};
 use crate::needs::access::Accesses;
-use crate::queries::View;
+use crate::view::View;
 
 pub(crate) fn apply(change: &mut Change<'_>, evaluated: &Evaluated) -> BlobResult<Outcome> {
     let first_effect = change.effects.position();

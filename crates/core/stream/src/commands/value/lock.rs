@@ -5,8 +5,9 @@ use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::StreamKey;
 
 use super::string;
+use crate::commands::Change;
 use crate::commands::keys::remove;
-use crate::commands::{Change, integer};
+use crate::queries::integer;
 
 pub(in crate::commands) fn apply(change: &mut Change<'_>, lock: &Lock) -> Result<Outcome, Rejection> {
     let Lock { keys, token, action } = lock;
@@ -45,7 +46,8 @@ pub(in crate::commands) fn apply(change: &mut Change<'_>, lock: &Lock) -> Result
 }
 
 fn extend(change: &mut Change<'_>, key: &StreamKey, extension: Extension) {
-    let from = string::deadline(change, key).filter(|_| extension.adds).unwrap_or(change.stamp);
+    let from =
+        if extension.adds { string::deadline(change, key).unwrap_or(change.stamp) } else { change.stamp };
     let deadline = Deadline::InMs(extension.ms).time(from);
     if deadline > change.stamp {
         change.keyspace.set_deadline(key, Some(deadline));

@@ -9,12 +9,14 @@ use rivermark_commands::{BlobResult, Outcome, Rejection};
 use rivermark_types::StreamKey;
 
 use super::{change_collection, has_dead_letters, string};
-use crate::commands::{Change, integer, keys, rename};
+use crate::commands::{Change, keys, rename};
 use crate::needs::access::Accesses;
-use crate::queries::{self, View};
+use crate::queries;
+use crate::queries::integer;
 use crate::stream::entries::Span;
 use crate::value::Value;
 use crate::value::collection::Collection;
+use crate::view::View;
 
 pub(in crate::commands) fn apply(change: &mut Change<'_>, write: &MultiKeyWrite) -> BlobResult<Outcome> {
     for key in replaced_keys(write) {

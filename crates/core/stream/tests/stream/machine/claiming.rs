@@ -1,6 +1,6 @@
 use rivermark_commands::Effect;
 use rivermark_commands::outcome::{Delivery, StreamsRead};
-use rivermark_stream::{Readiness, WaitCondition};
+use rivermark_stream::readiness::{self, Readiness, WaitCondition};
 
 use super::*;
 
@@ -11,11 +11,11 @@ fn condition(min_idle_ms: u64) -> WaitCondition {
 }
 
 fn ready(machine: &Machine, now: u64) -> Readiness {
-    machine.readiness(at(now), &condition(50), &NoBlobs)
+    readiness::readiness(machine, at(now), &condition(50), &NoBlobs)
 }
 
 fn recheck(machine: &Machine, now: u64) -> Option<u64> {
-    machine.recheck_at(at(now), &condition(50), &NoBlobs).map(|at| at.get())
+    readiness::recheck_at(machine, at(now), &condition(50), &NoBlobs).map(|at| at.get())
 }
 
 fn claim(min_idle_ms: u64) -> Command {
@@ -80,8 +80,11 @@ fn with_nothing_pending_the_wait_is_at_least_as_long_as_the_idle_time() {
     assert_eq!((ready(&machine, 5), recheck(&machine, 5)), (Readiness::Ready { available: 0 }, None));
     apply(&mut machine, 5, &[xgroup_create("s", GroupStart::Last)]);
     assert_eq!((ready(&machine, 5), recheck(&machine, 5)), (WAIT, Some(55)));
-    assert_eq!(machine.recheck_at(at(5), &condition(0), &NoBlobs).map(|at| at.get()), Some(15));
-    assert_eq!(machine.recheck_at(at(5), &condition(u64::MAX), &NoBlobs).map(|at| at.get()), Some(u64::MAX));
+    assert_eq!(readiness::recheck_at(&machine, at(5), &condition(0), &NoBlobs).map(|at| at.get()), Some(15));
+    assert_eq!(
+        readiness::recheck_at(&machine, at(5), &condition(u64::MAX), &NoBlobs).map(|at| at.get()),
+        Some(u64::MAX)
+    );
     apply(&mut machine, 6, &[xadd("s")]);
     assert_eq!(ready(&machine, 6), Readiness::Ready { available: 1 });
 }

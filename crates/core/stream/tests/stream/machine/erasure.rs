@@ -1,6 +1,7 @@
 //! The values of removed entries leave the state, and never leave the cluster.
 
 use rivermark_commands::{Query, StateMachine};
+use rivermark_stream::erasure;
 use rivermark_types::versions;
 
 use super::history::{add, ask, batch, cold_stream, run};
@@ -49,7 +50,7 @@ fn what_an_earlier_version_has_deleted_is_in_no_dump_and_can_be_erased() {
     let mut from = None;
     let mut blocks = Vec::new();
     loop {
-        let found = host.machine.scan_for_erasure(from.as_ref(), 2, &host.files).expect("intact");
+        let found = erasure::scan_for_erasure(&host.machine, from.as_ref(), 2, &host.files).expect("intact");
         blocks.extend(found.blocks);
         from = found.next;
         if from.is_none() {
@@ -68,7 +69,7 @@ fn a_reply_that_a_session_remembers_can_be_erased() {
     host.apply(&Batch { stamp: at(1).into(), parts: vec![part(7, 1, 0, &[xreadgroup("s", 2)])] });
     run(&mut host, command("XDEL s 2"));
     assert_eq!(absent_from_state(&mut host), REMOVED);
-    let outcomes = host.machine.remains().outcomes;
+    let outcomes = erasure::remains(&host.machine).outcomes;
     run(&mut host, Command::Erase(outcomes.into()));
     assert_eq!(absent_from_state(&mut host), [1, 2, 8, 22]);
     let repeated = host.machine.try_apply(

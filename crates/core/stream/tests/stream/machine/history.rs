@@ -10,7 +10,8 @@ use rivermark_commands::{
     Answer, ApplyError, Attempt, BlobLocation, BlobResult, MissingBlob, Query, Rejection, StateMachine,
     Tiered,
 };
-use rivermark_stream::{Readiness, WaitCondition, streams_with_sections_of};
+use rivermark_stream::readiness::{self, Readiness, WaitCondition};
+use rivermark_stream::streams_with_sections_of;
 use rivermark_types::limits::{FIELD_INDEX_ENTRIES_MIN, RESTORE_PAYLOAD_BYTES_MAX};
 use rivermark_types::{BlobRef, Score, versions};
 
@@ -135,8 +136,12 @@ fn counters_groups_and_keys_need_no_blob() {
         assert!(!matches!(ask(&host, &query), Err(_) | Ok(Outcome::Rejected(_))), "{query:?}");
     }
     let waits = |after| {
-        host.machine.readiness(at(1), &WaitCondition::Entries { key: s(), after: id(after) }, &host.files)
-            == Readiness::Wait
+        readiness::readiness(
+            &host.machine,
+            at(1),
+            &WaitCondition::Entries { key: s(), after: id(after) },
+            &host.files,
+        ) == Readiness::Wait
     };
     assert_eq!([32, 99, 100].map(waits), [false, false, true]);
     host.machine.digest();
@@ -370,7 +375,7 @@ fn time_of_producing(mut host: Host, length: u64) -> (Duration, BTreeSet<BlobRef
             }
             host.machine.estimate_bytes(at(1), &xrange(length / 2, length / 2 + 9), &host.files);
             let condition = WaitCondition::Entries { key: key("s"), after: id(next - 9) };
-            host.machine.readiness(at(1), &condition, &host.files);
+            readiness::readiness(&host.machine, at(1), &condition, &host.files);
         }
         began.elapsed()
     };

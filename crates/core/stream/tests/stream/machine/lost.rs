@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use rivermark_commands::{InFlight, MissingBlob, Query, Rejection, StateMachine, Tiered, Unreadable};
+use rivermark_stream::damage;
 use rivermark_types::{BlobRef, versions};
 
 use super::history::{BLOCKS, add, ask, batch, cold_stream, found, location, lose, run, xrange, xtrim};
@@ -88,7 +89,8 @@ fn xdeldamaged_removes_the_recorded_range_and_nothing_else() {
         let (mut host, _, (first, last)) = damaged(lost);
         let Outcome::Loss(nothing) = run(&mut host, command("XDELDAMAGED s - +")) else { panic!("no loss") };
         assert_eq!(nothing.entries, 0, "the log has recorded none");
-        let record = host.machine.unrecorded_damage(&[location(first, last)], &host.files).expect("a record");
+        let record = damage::unrecorded_damage(&host.machine, &[location(first, last)], &host.files)
+            .expect("a record");
         let mut apply = |part| {
             outcomes(
                 host.machine

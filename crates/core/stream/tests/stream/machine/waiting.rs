@@ -1,6 +1,6 @@
 use rivermark_commands::query::{ReadFrom, XRead};
 use rivermark_commands::{Effect, Query};
-use rivermark_stream::{Readiness, WaitCondition};
+use rivermark_stream::readiness::{self, Readiness, WaitCondition};
 
 use super::*;
 
@@ -11,11 +11,21 @@ fn ready(available: u64) -> Readiness {
 }
 
 fn entries(machine: &Machine, after: u64) -> Readiness {
-    machine.readiness(at(0), &WaitCondition::Entries { key: key("s"), after: id(after) }, &NoBlobs)
+    readiness::readiness(
+        machine,
+        at(0),
+        &WaitCondition::Entries { key: key("s"), after: id(after) },
+        &NoBlobs,
+    )
 }
 
 fn in_group(machine: &Machine, now: u64) -> Readiness {
-    machine.readiness(at(now), &WaitCondition::Group { key: key("s"), group: group("g") }, &NoBlobs)
+    readiness::readiness(
+        machine,
+        at(now),
+        &WaitCondition::Group { key: key("s"), group: group("g") },
+        &NoBlobs,
+    )
 }
 
 #[test]
@@ -56,7 +66,8 @@ fn submitted_adds_count_for_a_group_that_will_get_them() {
     let after_adds = |start| {
         let mut machine = Machine::new(Settings::default());
         apply(&mut machine, 1, &[xadd("s"), xgroup_create("s", start)]);
-        machine.readiness_after(
+        readiness::readiness_after(
+            &machine,
             2,
             at(1),
             &WaitCondition::Group { key: key("s"), group: group("g") },

@@ -5,7 +5,7 @@ use rivermark_commands::command::{
     QueueCommand, Route, Scope, ShardPair, Slice, Step, Transaction,
 };
 use rivermark_commands::{Batch, Command, NoBlobs, Outcome, PartBuilder, Query, Rejection};
-use rivermark_stream::{Readiness, WaitCondition};
+use rivermark_stream::readiness::{self, Readiness, WaitCondition};
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::{DatabaseIndex, EntryId, KeyPosition, SessionId, ShardId, UnixMillis};
 
@@ -101,7 +101,7 @@ fn a_blocked_reader_is_ready_once_its_slot_has_left() {
     let mut cluster = Cluster::new();
     let readiness = |cluster: &Cluster, name| {
         let condition = WaitCondition::Entries { key: key(name), after: EntryId::MIN };
-        cluster.machine(1).readiness(UnixMillis::default(), &condition, &NoBlobs)
+        readiness::readiness(cluster.machine(1), UnixMillis::default(), &condition, &NoBlobs)
     };
     assert_eq!(readiness(&cluster, "dead"), Readiness::Wait);
     cluster.migrate(1, 2, HIGH);

@@ -8,7 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use rivermark_commands::command::{OutboxCommand, Slice};
 use rivermark_commands::{Answer, Command, MachineKind, NoBlobs, Outcome, PartOutcome, Query, Tiered};
 use rivermark_stream::invariants::check;
-use rivermark_stream::{Machine, OutboxMessage, Readiness, STREAMS, WaitCondition, streams_with_sections_of};
+use rivermark_stream::readiness::{self, Readiness, WaitCondition};
+use rivermark_stream::{Machine, OutboxMessage, STREAMS, streams_with_sections_of};
 use rivermark_types::{BlobId, GroupName, UnixMillis, versions};
 
 use crate::fresh::AllFresh;
@@ -182,8 +183,8 @@ impl Case<'_> {
         let entries = WaitCondition::Entries { key: key.clone(), after };
         let claim = WaitCondition::Claim { key: key.clone(), group: group.clone(), min_idle_ms: 3 };
         for condition in [entries, WaitCondition::Group { key, group }, claim] {
-            let waits = machine.readiness(now, &condition, files) == Readiness::Wait;
-            let should = self.plain.readiness(now, &condition, &NoBlobs) == Readiness::Wait;
+            let waits = readiness::readiness(machine, now, &condition, files) == Readiness::Wait;
+            let should = readiness::readiness(&self.plain, now, &condition, &NoBlobs) == Readiness::Wait;
             assert!(
                 waits == should || should && matches!(condition, WaitCondition::Claim { .. }),
                 "{condition:?}"

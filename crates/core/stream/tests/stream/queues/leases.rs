@@ -2,7 +2,7 @@
 
 use rivermark_commands::command::{Acknowledgement, ConsumerRef, QueueCommand, XReadGroup};
 use rivermark_commands::{Command, NoBlobs};
-use rivermark_stream::{Readiness, WaitCondition};
+use rivermark_stream::readiness::{self, Readiness, WaitCondition};
 use rivermark_types::limits::{CONSUMER_IDLE_MS_MAX, LEASE_HOLD_MS};
 use rivermark_types::{ConsumerName, GroupName, UnixMillis};
 
@@ -121,13 +121,15 @@ fn a_blocked_reader_is_ready_only_if_its_read_would_get_something() {
     let available = |shards: &Shards, consumer: &'static str, acknowledgement| {
         let machine = &shards.both[0].fresh;
         let group = GroupName::new("g".into());
-        let quota = machine.reader_quota(
+        let quota = readiness::reader_quota(
+            machine,
             (&key("j"), &group),
             &ConsumerName::new(consumer.into()),
             acknowledgement,
             &NoBlobs,
         );
-        match machine.readiness(
+        match readiness::readiness(
+            machine,
             UnixMillis::new(shards.now),
             &WaitCondition::Group { key: key("j"), group },
             &NoBlobs,

@@ -2,7 +2,7 @@
 
 use rivermark_commands::command::{QueueCommand, QueueTable};
 use rivermark_commands::{Command, Fields, NoBlobs, Outcome, Rejection};
-use rivermark_stream::{Readiness, WaitCondition};
+use rivermark_stream::readiness::{self, Readiness, WaitCondition};
 use rivermark_types::{GroupName, UnixMillis, versions};
 
 use crate::queues::dead_letters::{TARGETS, values};
@@ -45,7 +45,8 @@ fn drain(shards: &mut Shards) -> Vec<Vec<u64>> {
 
 fn is_ready(shards: &Shards) -> bool {
     let condition = WaitCondition::Group { key: key("j"), group: GroupName::new("g".into()) };
-    shards.both[0].fresh.readiness(UnixMillis::new(shards.now), &condition, &NoBlobs) != Readiness::Wait
+    readiness::readiness(&shards.both[0].fresh, UnixMillis::new(shards.now), &condition, &NoBlobs)
+        != Readiness::Wait
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use rivermark_commands::command::{Bound, IfExists, QueueCommand, Restore};
 use rivermark_commands::{BlobLocation, Command, NoBlobs, Outcome};
+use rivermark_stream::damage;
 use rivermark_types::EntryId;
 use rivermark_types::limits::KEPT_JOBS_BYTES_MAX_WHEN_SHORT;
 
@@ -86,10 +87,11 @@ fn jobs_beyond_the_limit_on_copies_are_lost_and_the_trim_succeeds() {
 
 fn record_damage(shards: &mut Shards, first: EntryId, last: EntryId) {
     let lost = [BlobLocation { key: key("j"), first, last }];
-    let record = shards.both[0].fresh.unrecorded_damage(&lost, &NoBlobs).expect("it is not recorded yet");
+    let record =
+        damage::unrecorded_damage(&shards.both[0].fresh, &lost, &NoBlobs).expect("it is not recorded yet");
     shards.apply_at(0, &record.iter().flatten().collect::<Vec<_>>());
     shards.apply(&QueueCommand::Suspend { key: key("j"), is_suspended: true }.into());
-    assert_eq!(shards.both[0].fresh.unrecorded_damage(&lost, &NoBlobs), None);
+    assert_eq!(damage::unrecorded_damage(&shards.both[0].fresh, &lost, &NoBlobs), None);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use rivermark_commands::value::ValueOutcome;
 use rivermark_commands::{NoBlobs, Outcome, Rejection};
+use rivermark_stream::erasure;
 use rivermark_types::versions;
 
 use crate::queues::dead_letters::{TARGETS, values};
@@ -40,10 +41,9 @@ fn dead_letters_wait_in_order_until_their_key_is_free_however_that_happens() {
             shards.run(&named(occupy));
             shards.read("a", 3);
             shards.run("XNACK j g FATAL IDS 2 2 1");
-            let scans = shards
-                .both
-                .iter()
-                .map(|it| it.fresh.scan_for_erasure(None, 100, &NoBlobs).expect("nothing is cold"));
+            let scans = shards.both.iter().map(|it| {
+                erasure::scan_for_erasure(&it.fresh, None, 100, &NoBlobs).expect("nothing is cold")
+            });
             assert_eq!(scans.flat_map(|scan| scan.letters).collect::<Vec<_>>(), [(key(target), 2)]);
             for line in free {
                 assert_eq!(waiting(&shards), 2, "before {line}");

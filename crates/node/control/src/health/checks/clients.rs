@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rivermark_inspect::status::Finding;
 use rivermark_output::human;
 use rivermark_server::clients::pubsub::Subscribers;
 use rivermark_server::clients::sentinel::Sentinel;
 use rivermark_server::telemetry::Telemetry;
 use rivermark_wire::peer::NodeStatus;
-
-use crate::health::Finding;
 
 const LOG_TARGET: &str = "rivermark_server::health::checks::clients";
 const NOTIFICATION_PREFIXES: [&str; 5] =

@@ -1,13 +1,10 @@
 //! Checks that every shard has its number of replicas, and says what becomes of those on a node that is down.
 
 use rivermark_cluster::planner::are_too_many_away;
+use rivermark_inspect::status::{ClusterStatus, Finding, ReplicaReport, ShardState, ShardStatus};
 use rivermark_output::human;
 use rivermark_types::ShardId;
 use rivermark_wire::peer::NodeStatus;
-
-use crate::health::Finding;
-use crate::health::resharding::ShardState;
-use crate::health::status::{ClusterStatus, ReplicaReport, ShardStatus};
 
 /// More replicas than this are a choice. Fewer are a risk.
 const RECOMMENDED: u32 = 3;

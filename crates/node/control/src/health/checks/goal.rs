@@ -1,9 +1,7 @@
 //! Tells the progress towards a goal from a fault. A shard keeps all its voters while a replica moves, so the cluster stays healthy.
 
+use rivermark_inspect::status::{ClusterStatus, Finding};
 use rivermark_output::human;
-
-use crate::health::Finding;
-use crate::health::status::ClusterStatus;
 
 /// A goal without any progress for this long needs an operator.
 const STALLED_MS_MAX: u64 = 10 * 60_000;
@@ -59,8 +57,8 @@ pub(super) fn explains(status: &ClusterStatus, finding: &Finding) -> bool {
 mod tests {
     use super::*;
     use crate::health::checks::check_health;
-    use crate::health::resharding::MigrationStatus;
-    use crate::health::status::{GoalStatus, ShardMembers};
+    use rivermark_inspect::status::MigrationStatus;
+    use rivermark_inspect::status::{GoalStatus, ShardMembers};
 
     /// Node 3 is being drained, and node 4 receives its replica.
     fn moving() -> ClusterStatus {

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use rivermark_cluster::users::{Login, Passwords};
 use rivermark_cluster::{DEFAULT_USER, Topology};
+use rivermark_inspect::status::Finding;
 use rivermark_types::NodeId;
 use rivermark_wire::peer::NodeStatus;
-
-use crate::health::Finding;
 
 const LOG_TARGET: &str = "rivermark_server::health::checks::passwords";
 

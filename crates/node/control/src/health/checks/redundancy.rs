@@ -5,10 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use rivermark_inspect::status::{ClusterStatus, Finding, Membership, ReplicaReport, ShardStatus};
 use rivermark_wire::peer::NodeStatus;
-
-use crate::health::Finding;
-use crate::health::status::{ClusterStatus, Membership, ReplicaReport, ShardStatus};
 
 /// A shard with fewer replicas needs all of them anyway.
 const REPLICAS_MIN: usize = 3;
@@ -16,7 +14,7 @@ const REPLICAS_MIN: usize = 3;
 /// For a shard that has a leader, and whose replicas have no other findings.
 pub(super) fn check_shard(shard: &ShardStatus) -> Option<Finding> {
     let id = shard.id;
-    // Earlier releases do not report enough, and a cluster that has both is degraded anyway.
+    // A replica that has not answered has a finding of its own.
     let is_reported = |replica: &ReplicaReport| replica.membership.is_some();
     if shard.replicas.len() < REPLICAS_MIN || !shard.replicas.iter().all(is_reported) {
         return None;

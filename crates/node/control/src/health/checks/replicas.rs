@@ -1,9 +1,9 @@
 //! Checks one replica for failures and lag.
 
+use rivermark_inspect::status::{Finding, ReplicaReport};
 use rivermark_output::human;
 
-use crate::health::status::ReplicaReport;
-use crate::health::{Finding, LAG_READY_MAX};
+use crate::health::LAG_READY_MAX;
 
 /// The failure of a replica that lacks some entries, and serves everything else.
 pub(super) const HISTORY_DAMAGED: &str = "history-damaged";

@@ -1,9 +1,7 @@
 //! Checks for progress. One rule covers all causes: a replica that has work and applies none is a finding.
 
+use rivermark_inspect::status::{Finding, ReplicaReport, ShardStatus};
 use rivermark_wire::peer::NodeStatus;
-
-use crate::health::Finding;
-use crate::health::status::{ReplicaReport, ShardStatus};
 
 pub(super) const SHARD_STALLED: &str = "shard-stalled";
 
@@ -34,10 +32,10 @@ pub(super) fn check_replica(shard: &ShardStatus, replica: &ReplicaReport) -> Opt
 
 #[cfg(test)]
 mod tests {
-    use crate::health::Health;
     use crate::health::checks::check_health;
     use crate::health::checks::tests::status;
-    use crate::health::status::ReplicaStall;
+    use rivermark_inspect::status::Health;
+    use rivermark_inspect::status::ReplicaStall;
 
     #[test]
     fn a_stall_is_reported_on_the_node_that_causes_it() {

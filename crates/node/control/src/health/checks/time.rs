@@ -1,12 +1,9 @@
 //! Checks the nodes' clocks, and the time that wrong clocks have left in shards.
 
+use rivermark_inspect::status::{ClusterStatus, Finding, ShardStatus};
 use rivermark_output::human;
 use rivermark_raft::{CLOCK_DIFFERENCE_MAX_MS, TIME_AHEAD_MAX_MS};
-use rivermark_types::versions;
 use rivermark_wire::peer::NodeStatus;
-
-use crate::health::Finding;
-use crate::health::status::{ClusterStatus, ShardStatus};
 
 pub(super) fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
     if node.clock_ahead_ms.unsigned_abs() <= CLOCK_DIFFERENCE_MAX_MS {
@@ -29,7 +26,7 @@ pub(super) fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<F
     ))
 }
 
-pub(super) fn check_shard(status: &ClusterStatus, shard: &ShardStatus) -> Option<Finding> {
+pub(super) fn check_shard(shard: &ShardStatus) -> Option<Finding> {
     if shard.time_ahead_ms <= TIME_AHEAD_MAX_MS {
         return None;
     }
@@ -38,13 +35,7 @@ pub(super) fn check_shard(status: &ClusterStatus, shard: &ShardStatus) -> Option
         shard.id,
         human::duration(shard.time_ahead_ms)
     );
-    let first = if status.cluster_version < Some(versions::TIME_RESET) {
-        "`rivermark cluster finish-upgrade` and "
-    } else {
-        ""
-    };
-    let advice = format!(
-        "if the clocks are behind, correct them. If they are right, run {first}`rivermark cluster reset-time`"
-    );
+    let advice =
+        "if the clocks are behind, correct them. If they are right, run `rivermark cluster reset-time`";
     Some(Finding::new("time-ahead", what, advice).of(shard.id))
 }

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivermark_inspect::status::{ClusterStatus, Finding};
 use rivermark_wire::peer::NodeStatus;
-
-use crate::health::Finding;
-use crate::health::status::ClusterStatus;
 
 /// A shard with fewer replicas needs all of them anyway.
 const REPLICAS_MIN: usize = 3;

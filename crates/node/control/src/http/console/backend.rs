@@ -1,6 +1,5 @@
 //! Console logins, and the cluster overview, which needs no login.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,8 +12,7 @@ use rivermark_server::clients::access::{Principal, Reason};
 use rivermark_server::process::clock::unix_ms;
 use rivermark_server::security::secret::ClusterSecret;
 
-use crate::health::goal::describe_left;
-use crate::health::status::ShardStatus;
+use crate::health::status::translate;
 use crate::http::console::user::ConsoleUser;
 use crate::node::Node;
 
@@ -118,52 +116,14 @@ impl Backend for NodeBackend {
 
     fn cluster(&self) -> BoxFuture<'_, Cluster> {
         Box::pin(async move {
-            let status = self.node.health_monitor.cluster_status().await.translate(self.view());
-            let findings = status.findings.into_iter();
-            let findings =
-                findings.filter(|finding| !matches!(&*finding.kind, "node-unreachable" | "no-leader"));
-            let mut values = BTreeMap::<_, page::ValueTotals>::new();
-            for (kind, totals) in status.shards.iter().flat_map(|shard| &shard.values) {
-                let sum = values.entry(kind.clone()).or_default();
-                sum.keys += totals.keys;
-                sum.bytes += totals.bytes;
-            }
-            Cluster {
-                values,
-                health: status.health.name(),
-                since: unix_ms().saturating_sub(status.for_ms),
-                findings: findings.map(|finding| (finding.what, finding.advice)).collect(),
-                hints: status.hints.into_iter().map(|hint| (hint.what, hint.advice)).collect(),
-                goal: status.goal.map(|goal| {
-                    let headline = format!("goal: {}; {}", goal.description, describe_left(&goal));
-                    (
-                        headline,
-                        goal.blockers
-                            .into_iter()
-                            .chain(status.migrations.iter().map(ToString::to_string))
-                            .collect(),
-                    )
-                }),
-                seen_at: status
-                    .nodes
-                    .iter()
-                    .filter_map(|node| Some((node.id, self.node.health_monitor.events.seen_at(node.id)?)))
-                    .collect(),
-                nodes: status.nodes,
-                shards: status.shards.into_iter().map(describe_shard).collect(),
-                events: self.node.health_monitor.events.latest(),
-            }
+            let monitor = &self.node.health_monitor;
+            let status = translate(monitor.cluster_status().await, self.view());
+            let seen_at = status
+                .nodes
+                .iter()
+                .filter_map(|node| Some((node.id, monitor.events.seen_at(node.id)?)))
+                .collect();
+            Cluster { status, seen_at, events: monitor.events.latest() }
         })
     }
-}
-
-fn describe_shard(shard: ShardStatus) -> page::Shard {
-    let replicas = shard.replicas.into_iter().chain(shard.outgoing).map(|replica| page::Replica {
-        node: replica.node,
-        role: replica.role,
-        lag: replica.lag,
-        is_behind: replica.lags,
-    });
-    let inactive = (!shard.state.is_active()).then(|| shard.state.name());
-    page::Shard { id: shard.id, leader: shard.leader, replicas: replicas.collect(), inactive }
 }

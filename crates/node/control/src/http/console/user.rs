@@ -1,29 +1,20 @@
 //! A console user's reads and changes, with the permissions that a connection of that user would have.
 
-use std::collections::BTreeMap;
+mod questions;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use rivermark_acl::{Denial, describe};
+use rivermark_acl::Denial;
 use rivermark_audit::AuditEvent;
-use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
-use rivermark_commands::Outcome;
-use rivermark_console::backend::{Library, NodeLogs, Operation, User};
-use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
-use rivermark_inspect::keys::{Channels, KeyListing, KeysRequest, ValuePage, ValueRequest};
-use rivermark_inspect::peek::{Detail, DetailRequest, DryRun, DryRunRequest};
-use rivermark_inspect::policy::{
-    DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget, Removal, RemovalRequest,
-    TrialRequest, TrialWarning,
-};
-use rivermark_inspect::search::{SearchRequest, SearchResults};
-use rivermark_inspect::{
-    CommandReply, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series,
-    SeriesRequest, StreamColumn, StreamRow, Text, UserRow,
-};
+use rivermark_console::backend::{Library, Operation, User};
+use rivermark_inspect::clients::ClientRef;
+use rivermark_inspect::question::AnyQuestion;
+use rivermark_inspect::{CommandReply, Failure, Text};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
-use rivermark_protocol::{Parsed, ReplyError, Request};
+use rivermark_protocol::{Parsed, Request};
+use rivermark_request::Caller;
 use rivermark_server::clients::access::{Principal, audit, log_subject};
 use rivermark_types::DatabaseIndex;
 
@@ -59,19 +50,28 @@ impl ConsoleUser {
         let request = Request::from_arguments(words);
         let spec = resolve(&request).map_err(invalid)?;
         let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
-        self.admit(spec, &request, database)?;
-        Ok((spec, spec.parse(&request, database).map_err(invalid)?))
+        let permissions = Some(self.query.account.permissions());
+        let caller = Caller { permissions, database, cluster_version: self.node.shards.version() };
+        let authorised =
+            caller.authorise(spec, &request).map_err(|denial| self.denied(denial, spec, &request))?;
+        self.check_limits(spec)?;
+        let prepared = authorised.prepare(|| self.node.shards.next_seed()).map_err(invalid)?;
+        if prepared.is_restricted_copy {
+            return Err(Failure::may_not_run(spec.name));
+        }
+        Ok((spec, prepared.parsed))
     }
 
-    fn admit(&self, spec: &CommandSpec, request: &Request, database: DatabaseIndex) -> Result<(), Failure> {
-        if let Err(denial) = self.query.account.permissions().check(spec, request, database) {
-            let (reason, object) = log_subject(denial, spec, request);
-            self.node.access.record_console_denial(self.address, &self.name().0, reason, object);
-            return Err(match denial {
-                Denial::Key(_) => Failure::may_not_run_on(spec.name, &Text::of(object)),
-                _ => Failure::may_not_run(spec.name),
-            });
+    fn denied(&self, denial: Denial, spec: &CommandSpec, request: &Request) -> Failure {
+        let (reason, object) = log_subject(denial, spec, request);
+        self.node.access.record_console_denial(self.address, &self.name().0, reason, object);
+        match denial {
+            Denial::Key(_) => Failure::may_not_run_on(spec.name, &Text::of(object)),
+            _ => Failure::may_not_run(spec.name),
         }
+    }
+
+    fn check_limits(&self, spec: &CommandSpec) -> Result<(), Failure> {
         if spec.flags.contains(CommandFlags::DENYOOM) {
             self.node.data_path.check_limits().map_err(|error| Failure::Unavailable(error.to_string()))?;
         }
@@ -106,75 +106,8 @@ impl User for ConsoleUser {
         DatabaseIndex::new(db).is_some_and(|database| self.query.account.may(command, database, stream))
     }
 
-    fn streams(
-        &self,
-        request: ListRequest<StreamColumn>,
-    ) -> BoxFuture<'_, Result<Listing<StreamRow>, Failure>> {
-        Box::pin(self.query.streams(request))
-    }
-
-    fn groups(&self, request: ListRequest<GroupColumn>) -> BoxFuture<'_, Result<Listing<GroupRow>, Failure>> {
-        Box::pin(self.query.groups(request))
-    }
-
-    fn detail(&self, request: DetailRequest) -> BoxFuture<'_, Result<Detail, Failure>> {
-        Box::pin(self.query.detail(request))
-    }
-
-    fn entries(&self, request: EntriesRequest) -> BoxFuture<'_, Result<Entries, Failure>> {
-        Box::pin(self.query.entries(request))
-    }
-
-    fn series(&self, request: SeriesRequest) -> BoxFuture<'_, Result<Series, Failure>> {
-        Box::pin(self.query.series(request))
-    }
-
-    fn pending_ids<'a>(&'a self, db: u8, words: &'a [Text]) -> BoxFuture<'a, Result<Vec<Id>, Failure>> {
-        Box::pin(async move {
-            let request = Request::from_arguments([Text::of("XPENDING")].iter().chain(words));
-            let spec = resolve(&request).map_err(invalid)?;
-            let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
-            self.admit(spec, &request, database)?;
-            let Parsed::Query(query) = spec.parse(&request, database).map_err(invalid)? else {
-                unreachable!("XPENDING only reads");
-            };
-            match self
-                .node
-                .shards
-                .query(query)
-                .await
-                .map_err(|error| Failure::Unavailable(error.to_string()))?
-            {
-                Outcome::PendingRange(entries) => Ok(entries.iter().map(|entry| Id(entry.id)).collect()),
-                Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
-                _ => Err(Failure::Invalid("XPENDING needs a range to list ids".to_owned())),
-            }
-        })
-    }
-
-    fn search(&self, request: SearchRequest) -> BoxFuture<'_, Result<SearchResults, Failure>> {
-        Box::pin(self.query.search(request))
-    }
-
-    fn clients(&self, request: ClientsRequest) -> BoxFuture<'_, Result<ClientListing, Failure>> {
-        Box::pin(async move {
-            let wanted = request.node;
-            let (listing, status) =
-                tokio::join!(self.query.clients(request), self.node.health_monitor.cluster_status());
-            // Nodes cannot call a router, since they do not know its RPC address.
-            let routers = status.routers.into_iter().filter(|router| {
-                router.id != self.node.config.node_id && wanted.is_none_or(|node| node == router.id)
-            });
-            let mut listing = listing?;
-            listing.gaps.extend(routers.map(|router| NodeGap {
-                node: router.id,
-                reason: format!(
-                    "router {} lists its clients in its own console, at {}",
-                    router.id, router.http_address
-                ),
-            }));
-            Ok(listing)
-        })
+    fn answer<'a>(&'a self, question: AnyQuestion<'a>) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(questions::answer(self, question))
     }
 
     fn close_client(&self, client: ClientRef) -> BoxFuture<'_, Result<bool, Failure>> {
@@ -182,79 +115,6 @@ impl User for ConsoleUser {
             let event = self.event("client|kill", &format!("client {} of node {}", client.id, client.node));
             logged(event, self.query.close_client(client).await)
         })
-    }
-
-    fn logs(&self) -> BoxFuture<'_, Vec<(u64, Option<NodeLogs>)>> {
-        Box::pin(self.query.logs())
-    }
-
-    fn users(&self) -> Result<Vec<UserRow>, Failure> {
-        if !self.may("acl|list", 0, b"") {
-            return Err(Failure::may_not_run("acl|list"));
-        }
-        let topology = self.node.cluster.topology();
-        let mut users = BTreeMap::from([(DEFAULT_USER, self.node.access.initial_default())]);
-        users.extend(topology.users().iter().map(|(name, record)| (&name[..], &record.user)));
-        let rows = users.into_iter().map(|(name, user)| {
-            let line = describe::line(user);
-            let rules = line
-                .split(|byte| *byte == b' ')
-                .skip(describe::flags(user).len() + describe::hashes(user).len());
-            UserRow {
-                name: Text::of(name),
-                is_enabled: user.login == Login::Enabled,
-                needs_password: user.passwords != Passwords::NoPass,
-                rules: Text::of(rules.collect::<Vec<_>>().join(&b' ')),
-            }
-        });
-        Ok(rows.collect())
-    }
-
-    fn policy(
-        &self,
-        target: PolicyTarget,
-        groups_max: usize,
-    ) -> BoxFuture<'_, Result<PolicyReport, Failure>> {
-        Box::pin(self.query.policy(target, groups_max))
-    }
-
-    fn dead_letters(
-        &self,
-        stream: Text,
-        request: DeadLettersRequest,
-    ) -> BoxFuture<'_, Result<DeadLetters, Failure>> {
-        Box::pin(self.query.dead_letters(stream, request))
-    }
-
-    fn removal(&self, request: RemovalRequest) -> BoxFuture<'_, Result<Removal, Failure>> {
-        Box::pin(self.query.removal(request))
-    }
-
-    fn keys(&self, request: KeysRequest) -> BoxFuture<'_, Result<KeyListing, Failure>> {
-        Box::pin(self.query.keys(request))
-    }
-
-    fn value(&self, request: ValueRequest) -> BoxFuture<'_, Result<ValuePage, Failure>> {
-        Box::pin(self.query.value(request))
-    }
-
-    fn dry_run(&self, request: DryRunRequest) -> BoxFuture<'_, Result<DryRun, Failure>> {
-        Box::pin(self.query.dry_run(request))
-    }
-
-    fn trial(&self, request: TrialRequest) -> BoxFuture<'_, Result<Vec<TrialWarning>, Failure>> {
-        Box::pin(self.query.trial(request))
-    }
-
-    fn channels(&self, pattern: Option<Text>) -> BoxFuture<'_, Result<Channels, Failure>> {
-        Box::pin(super::channels::list(&self.node.pubsub, &self.query.account, pattern))
-    }
-
-    fn default_policies(&self) -> Result<DefaultPolicies, Failure> {
-        if !self.may("xdefault|list", 0, b"") {
-            return Err(Failure::may_not_run("xdefault|list"));
-        }
-        Ok(DefaultPolicies::of(self.node.cluster.topology().default_policies()))
     }
 
     fn libraries(&self) -> Result<Vec<Library>, Failure> {

@@ -11,7 +11,6 @@ use rivermark_cluster::{Topology, Users};
 use rivermark_config::Config;
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::CommandSpec;
-use rivermark_types::DatabaseIndex;
 use rivermark_types::limits::ACL_LOG_TEXT_BYTES_MAX;
 
 use super::accounts::{Principal, Principals};
@@ -105,26 +104,21 @@ impl Access {
         Arc::clone(&accounts)
     }
 
-    /// Whether a user may run a request. Costs next to nothing for a user that may do everything.
-    ///
-    /// # Errors
-    /// Permission is denied. The attempt has been recorded in the ACL log.
-    pub fn authorise(
+    /// Records a denied request in the ACL log.
+    pub fn record_denial(
         &self,
         client: &Client,
         account: &Principal,
         spec: &'static CommandSpec,
         request: &Request,
-        database: DatabaseIndex,
+        denial: Denial,
         context: Context,
-    ) -> Result<(), Denial> {
-        account.permissions().check(spec, request, database).inspect_err(|denial| {
-            let (reason, object) = log_subject(*denial, spec, request);
-            self.record(
-                client,
-                Attempt { reason, context, object: truncated(object), username: account.name().clone() },
-            );
-        })
+    ) {
+        let (reason, object) = log_subject(denial, spec, request);
+        self.record(
+            client,
+            Attempt { reason, context, object: truncated(object), username: account.name().clone() },
+        );
     }
 
     /// Records a failed login; `command` is the command name as the client sent it.

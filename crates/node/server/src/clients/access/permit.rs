@@ -45,15 +45,7 @@ impl Permit {
     ) -> Result<(), ReplyError> {
         let mut words: Vec<_> = (0..self.request.len()).filter_map(|index| self.request.get(index)).collect();
         words[2] = name;
-        let allowed = access.authorise(
-            client,
-            &self.account,
-            self.spec,
-            &Request::from_arguments(words),
-            self.database,
-            context,
-        );
-        allowed.map_err(|denial| denied(denial, &self.account, self.spec))
+        self.check(&self.account, &Request::from_arguments(words), access, client, context)
     }
 
     /// Whether the request is still allowed.
@@ -63,8 +55,20 @@ impl Permit {
     pub fn renew(&self, access: &Access, client: &Client) -> Result<(), ReplyError> {
         let accounts = access.accounts();
         let account = accounts.current(&self.account).ok_or(ReplyError::AuthenticationRequired)?;
-        let allowed =
-            access.authorise(client, account, self.spec, &self.request, self.database, Context::TopLevel);
-        allowed.map_err(|denial| denied(denial, account, self.spec))
+        self.check(account, &self.request, access, client, Context::TopLevel)
+    }
+
+    fn check(
+        &self,
+        account: &Principal,
+        request: &Request,
+        access: &Access,
+        client: &Client,
+        context: Context,
+    ) -> Result<(), ReplyError> {
+        account.permissions().check(self.spec, request, self.database).map_err(|denial| {
+            access.record_denial(client, account, self.spec, request, denial, context);
+            denied(denial, account, self.spec)
+        })
     }
 }

@@ -91,12 +91,12 @@ impl Transfer<'_> {
     /// `Nil` if the stream has to be copied.
     async fn share(self, stream: &LeavingStream) -> Result<Outcome, Unavailable> {
         let Self { shards, message_id, .. } = self;
-        let has_history =
-            || sender(shards, message_id).is_some_and(|it| it.with_machine(Machine::footprint).has_history);
         let is_shared = self.may_share(stream.kind(), stream.entry_bytes())
-            && has_history()
             && self.receivers().iter().all(|node| self.is_up(*node));
-        let Some(records) = is_shared.then(|| stream.shared_records()).flatten() else {
+        if !is_shared {
+            return Ok(Outcome::Nil);
+        }
+        let Some(records) = stream.shared_records() else {
             return Ok(Outcome::Nil);
         };
         shards.announce_version(message_id.shard_pair.to).await;

@@ -34,7 +34,7 @@ fn kind(request: char, order: PipelineOrder) -> Kind {
         let request = Request::from_arguments(line.split(' ').map(str::as_bytes));
         let parsed = resolve(&request).and_then(|spec| spec.parse(&request, DatabaseIndex::default()));
         let Ok(Parsed::Command(command)) = parsed else { panic!("no command: {line}") };
-        Kind::Propose(OrderScope::of_write(shard, &command, order).under(slot_map).as_transaction_if(true))
+        Kind::Propose(OrderScope::of_write(shard, &command, order).under(slot_map))
     };
     match request.to_ascii_lowercase() {
         'k' => Kind::Known,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use rivermark_config::Config;
 use rivermark_shards::ShardHost;
-use rivermark_types::versions;
 use rivermark_wire::peer::StorageStatus;
 
 use crate::clients::Clients;
@@ -149,7 +148,7 @@ pub(super) fn history(config: &Config, cluster: &ClusterHandle, storage: &Storag
     let stats = cluster.raft.history_stats();
     let optional = |value: Option<u64>| value.map_or_else(|| "-1".to_owned(), |value| value.to_string());
     lines([
-        ("history_enabled", u8::from(cluster.topology().version() >= versions::HISTORY).to_string()),
+        ("history_enabled", "1".to_owned()),
         ("history_memory_max", stats.memory_max.to_string()),
         ("history_fresh_bytes", stats.fresh_bytes.to_string()),
         ("history_cached_bytes", stats.cached_bytes.to_string()),

@@ -17,23 +17,23 @@ pub struct Marker<'a> {
     pub node: &'a Node,
     pub state: &'a mut ConnectionState,
     pub client: &'a Client,
-    /// The cluster's version.
-    pub version: u32,
 }
 
 impl<'a> Marker<'a> {
     #[inline]
     pub fn mark(self, command: &mut Command) {
-        if let Command::XReadGroup(read) = command {
-            self.mark_read(read);
-        } else if let Command::XNack(nack) = command {
-            nack.details.connection = self.state.consumers.as_ref().map(|consumers| consumers.number);
-        } else if let Command::XClaim(XClaim { target, connection, .. })
-        | Command::XAutoClaim(XAutoClaim { target, connection, .. }) = command
-        {
-            let consumers = self.consumers();
-            consumers.record(&target.key, &target.group, &target.consumer);
-            *connection = Some(consumers.number);
+        match command {
+            Command::XReadGroup(read) => self.mark_read(read),
+            Command::XNack(nack) => {
+                nack.details.connection = self.state.consumers.as_ref().map(|consumers| consumers.number)
+            }
+            Command::XClaim(XClaim { target, connection, .. })
+            | Command::XAutoClaim(XAutoClaim { target, connection, .. }) => {
+                let consumers = self.consumers();
+                consumers.record(&target.key, &target.group, &target.consumer);
+                *connection = Some(consumers.number);
+            }
+            _ => {}
         }
     }
 

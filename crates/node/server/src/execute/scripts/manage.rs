@@ -13,7 +13,6 @@ use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::offload;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::LIBRARIES_BYTES_MAX;
-use rivermark_types::versions;
 
 use crate::cluster::reply::{internal, invalid_script};
 use crate::node::Node;
@@ -23,16 +22,9 @@ use crate::node::Node;
 pub async fn execute(node: &Node, command: ScriptCommand) -> Result<Frame, ReplyError> {
     let cluster = &node.cluster;
     match command {
-        // There is nothing to flush before the upgrade.
-        ScriptCommand::Flush | ScriptCommand::FlushLibraries
-            if cluster.topology().version() < versions::SCRIPTS =>
-        {
-            Ok(Frame::OK)
-        }
         ScriptCommand::Flush => change(node, Command::FlushScripts).await,
         ScriptCommand::FlushLibraries => add(node, Vec::new(), true, false).await,
         ScriptCommand::Load(script) => {
-            cluster.require_version(versions::SCRIPTS).await?;
             check(node, &script).await?;
             node.scripts.store(&script, true).await?;
             Ok(Frame::Bulk(script.hash))
@@ -138,7 +130,6 @@ async fn add(
 }
 
 async fn change(node: &Node, command: Command) -> Result<Frame, ReplyError> {
-    node.cluster.require_version(versions::SCRIPTS).await?;
     node.cluster.change(command).await?.map_err(invalid_script)?;
     Ok(Frame::OK)
 }

@@ -61,7 +61,10 @@ fn record_call(node: &Node, client: &Client, call: &TracedCall) {
     let Ok(spec) = resolve(&request) else { return };
     let Some(elapsed) = call.micros.map(Duration::from_micros) else {
         // Repeating the check adds the denial to ACL LOG.
-        let _ = node.access.authorise(client, &client.account(), spec, &request, call.database, Context::Lua);
+        let account = client.account();
+        if let Err(denial) = account.permissions().check(spec, &request, call.database) {
+            node.access.record_denial(client, &account, spec, &request, denial, Context::Lua);
+        }
         return;
     };
     if spec.is_audited() {

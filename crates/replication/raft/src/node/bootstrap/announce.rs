@@ -10,7 +10,6 @@ use rivermark_cluster::command::{Bootstrap, UpdateNode};
 use rivermark_cluster::topology::FIRST_VERSION;
 use rivermark_cluster::{Command, Machine, Node, Outcome, Shard, Topology};
 use rivermark_store::{ClusterId, ReplicaNumbers};
-use rivermark_types::versions;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::node::bootstrap::founder::is_forming;
@@ -19,6 +18,7 @@ use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::metadata::MetadataProposer;
 use crate::node::options::InitialCluster;
+use crate::node::version::check_upgrade_window;
 
 pub(crate) struct Announcer {
     pub(crate) node: NodeId,
@@ -88,9 +88,10 @@ impl Announcer {
     }
 
     async fn join_or_announce_zone(&self, topology: &Topology) {
-        let Some(own) = self.advertised.as_ref().filter(|_| topology.version() >= versions::GOALS) else {
+        let Some(own) = &self.advertised else { return };
+        if check_upgrade_window(topology).is_err() {
             return;
-        };
+        }
         let command = match topology.node(self.node) {
             None if topology.goal().includes(self.node) => {
                 Command::Join { node: own.clone(), zone: self.zone.clone() }
@@ -130,7 +131,10 @@ impl Announcer {
         else {
             return;
         };
-        let Some(own) = current().node(self.node).cloned().filter(|_| epoch < implied) else { return };
+        if epoch >= implied {
+            return;
+        }
+        let Some(own) = current().node(self.node).cloned() else { return };
         tracing::warn!(
             epoch,
             implied,

@@ -13,14 +13,13 @@ use std::time::Duration;
 
 use rivermark_cluster::Topology;
 use rivermark_cluster::{Command, Outcome};
-use rivermark_types::versions;
 
 use crate::error::FatalError;
 use crate::node::cluster_view::ClusterView;
 use crate::node::lifetime::Lifetime;
 use crate::node::metadata::MetadataProposer;
 use crate::node::options::NodeOptions;
-use crate::node::version::check_peers;
+use crate::node::version::{check_peers, required};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -44,8 +43,7 @@ impl CatchUp {
     async fn catch_up(&self) -> Result<(), FatalError> {
         // Waiting cannot fail, because `view` holds the sender.
         let _ = self.view.follow_topology().wait_for(|topology| topology.cluster_id().is_some()).await;
-        // A simulated node of an earlier release supports less.
-        let version = versions::PREVIOUS.min(self.options.protocol_version);
+        let version = required(&self.options);
         loop {
             let topology = tokio::select! {
             biased;

@@ -30,7 +30,6 @@ use crate::node::recovery::fence::fenced_by;
 use crate::node::recovery::survivor::Survivor;
 use crate::node::repair::comparison::take_step;
 use crate::node::repair::verification::Verifier;
-use crate::node::rpc::append_handler::handle_appends;
 use crate::node::rpc::audited;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
@@ -77,15 +76,10 @@ impl Service {
 
 #[tonic::async_trait]
 impl RaftCalls for Service {
-    type AppendStream = BoxedStream<wire::AppendResponse>;
     type HeartbeatStream = BoxedStream<wire::HeartbeatResponse>;
     type WatchTopologyStream = BoxedStream<wire::TopologyUpdate>;
     type FetchBlobsStream = BoxedStream<wire::FetchBlobsResponse>;
     type RelayStream = BoxedStream<wire::RelayPart>;
-
-    async fn append(&self, request: Request<Streaming<wire::AppendRequest>>) -> Reply<Self::AppendStream> {
-        Ok(Response::new(handle_appends(self.lookup.clone(), request.into_inner())))
-    }
 
     async fn heartbeat(
         &self,

@@ -89,7 +89,7 @@ fn history_of(
         peers_up: Arc::new(Default::default),
         is_moving_here: Arc::new(|_| false),
         move_throttle: Arc::default(),
-        version: Arc::new(|| 0),
+        may_amend: Arc::new(|| false),
         on_lost: Arc::new(|_, _| {}),
         on_fatal: Arc::new(|_, _| {}),
     };

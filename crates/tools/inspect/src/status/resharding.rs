@@ -47,11 +47,6 @@ impl ShardState {
     }
 }
 
-/// The shards without which some command would fail.
-pub(crate) fn active_shards(topology: &Topology) -> impl Iterator<Item = &Shard> {
-    topology.shards().values().filter(|shard| ShardState::of(shard, topology).is_active())
-}
-
 /// A migration in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationStatus {
@@ -98,4 +93,9 @@ impl fmt::Display for MigrationStatus {
 /// For people: `slot 5`, or `slots 0-4 7`.
 pub fn name_slots(slots: &str) -> String {
     format!("{} {slots}", if slots.contains(['-', ' ']) { "slots" } else { "slot" })
+}
+
+/// The shards without which some command would fail.
+pub fn active_shards(topology: &Topology) -> impl Iterator<Item = &Shard> {
+    topology.shards().values().filter(|shard| ShardState::of(shard, topology).is_active())
 }
