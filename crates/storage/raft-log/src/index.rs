@@ -75,12 +75,24 @@ impl ShardIndex {
 
     /// Adds an entry that is not written yet. Returns its ticket.
     pub(crate) fn append(&mut self, id: LogId, payload: EncodedPayload) -> u64 {
+        debug_assert!(self.range().accepts(id.index.get()), "entries are consecutive");
         self.push(id, EntryLocation::UNWRITTEN);
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         self.cached.push_back(Cached { ticket, payload });
-        debug_assert!(self.cached.len() <= self.places.len(), "every cached entry has a place");
+        self.check_invariants();
         ticket
+    }
+
+    /// These hold once recovery is done. Before that, `places` follows whatever is on the disk.
+    fn check_invariants(&self) {
+        debug_assert!(self.cached.len() <= self.places.len(), "every cached entry has a place");
+        debug_assert_eq!(self.places.len() as u64, self.range().len(), "every live entry has a place");
+        debug_assert!(
+            self.places.is_empty()
+                || self.leaders.front().is_some_and(|(start, _)| *start <= self.places_start()),
+            "every entry has a leader"
+        );
     }
 
     /// Adds an entry found on disk.
@@ -159,6 +171,10 @@ impl ShardIndex {
     /// Drops the oldest cached entry if it has this ticket. The entry must already be written.
     pub(crate) fn evict(&mut self, ticket: u64) {
         if self.cached.front().is_some_and(|cached| cached.ticket == ticket) {
+            debug_assert!(
+                self.places[self.places.len() - self.cached.len()] != EntryLocation::UNWRITTEN,
+                "an entry that is not written yet stays in the cache"
+            );
             self.cached.pop_front();
         }
     }

@@ -146,6 +146,7 @@ impl SegmentPool {
     pub(crate) fn retire(&self, segments: impl IntoIterator<Item = Arc<Segment>>) {
         let mut state = self.state.lock();
         state.retiring.extend(segments.into_iter().map(|segment| segment.path.clone()));
+        debug_assert!(state.retiring.iter().is_sorted(), "segments are retired from the oldest on");
         if state.retiring.is_empty() {
             return;
         }

@@ -280,6 +280,8 @@ impl Writer {
     /// Moves on to the next segment and writes all hard states there. The previous segment must already be
     /// written, and is synced if it may contain an earlier process's unsynced frames.
     fn rotate(&mut self) -> Result<(), StorageError> {
+        // Frames that were encoded for this segment would not pass their checksums in the next, and recovery would drop them.
+        assert_eq!(self.group.records, 0, "a group commit never spans segments");
         if std::mem::take(&mut self.has_inherited_frames) {
             self.active.file.sync_data().map_err(StorageError::at("sync", &self.active.path))?;
         }
@@ -305,6 +307,8 @@ impl Writer {
             self.fire();
             return Ok(());
         }
+        // Recovery reads no frame beyond the segment's length.
+        assert!(self.offset + self.group.length <= self.active.capacity, "a group commit fits its segment");
         let path = &self.active.path;
         let mut slices: Vec<IoSlice<'_>> = self
             .group
@@ -375,6 +379,7 @@ impl Writer {
     }
 
     fn fire(&mut self) {
+        debug_assert!(self.group.effects.is_empty(), "callbacks are called only after the sync");
         for callback in self.group.callbacks.drain(..) {
             callback.fire(Ok(()));
         }

@@ -114,6 +114,10 @@ impl NodeIdentity {
         let next = last.incarnation.checked_add(1).expect("no node starts 2^64 times");
         let incarnation = next.max(now.get());
         let identity = Self { incarnation, ..last };
+        debug_assert!(
+            incarnation > last.incarnation,
+            "each start has a greater incarnation than all earlier ones"
+        );
         create_directory(fs, directory).map_err(StoreError::from)?;
         // The number must be durable before it is returned: a crash may then skip a number, but never repeat one.
         identity.repair(fs, directory)?;

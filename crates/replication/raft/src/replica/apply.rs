@@ -141,6 +141,16 @@ impl Applier {
         entry: Entry,
         responder: Option<ApplyResponder<TypeConfig>>,
     ) -> io::Result<()> {
+        // A replica that skipped or repeated a log entry would serve, and later lead with, a state that no other has.
+        assert_eq!(
+            entry.log_id.index,
+            self.last_applied.map_or(0, |id| id.index + 1),
+            "log entries are applied once, in order"
+        );
+        debug_assert!(
+            *self.cell.applied_next.borrow() <= entry.log_id.index,
+            "`applied_next` never runs ahead of the machine"
+        );
         let (answer, effects, tally) = match entry.payload {
             EntryPayload::Blank => {
                 let mut machine = self.cell.machine.write();
@@ -351,6 +361,10 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+        debug_assert!(
+            meta.last_log_id.map(|id| id.index) >= self.last_applied.map(|id| id.index),
+            "a snapshot undoes no log entry"
+        );
         let Installed { machine, roots, bytes, fill } = snapshot::install(self.cell.kind, data).await?;
         let stamp = machine.greatest_stamp();
         if !mutants::is_on(Mutant::HalfSnapshot) || self.shard == ShardId::METADATA {

@@ -18,6 +18,7 @@ use openraft::{RaftSnapshotBuilder, alias};
 use rivermark_commands::{MachineKind, StateMachine};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::{Chunks, Snapshot, SnapshotStore, StoreError, VerifiedSnapshot};
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::{offload, offload_low_priority};
 use rivermark_tiering::{Fill, ReplicaHistory, free_disk_space, is_disk_full};
 use rivermark_types::{LogIndex, Roots, ShardId};
@@ -73,6 +74,10 @@ impl SnapshotBuilder {
         let meta = self.meta.clone();
         let covered = LogIndex::new(meta.last_log_id.map_or(0, |id| id.index));
         let last_attach = fork.last_attach();
+        debug_assert!(
+            fork.footprint().fresh == 0 || mutants::is_on(Mutant::PurgeBeforeWriteOut),
+            "a snapshot gets its name only after the blobs that it refers to are durable"
+        );
         let build = move || -> Result<(Snapshot, Roots), StoreError> {
             let mut writer = snapshots.writer(shard, covered, &encode_snapshot_meta(&meta))?;
             for chunk in fork.image().pieces() {

@@ -147,6 +147,10 @@ impl ShardClock {
         let is_near = agreed.is_some() && self.last.at.since_ms(real) <= CLOCK_DIFFERENCE_MAX_MS;
         let running = self.running(local);
         let at = real.max(if is_near { self.last.at } else { running });
+        debug_assert!(
+            self.last >= applied && at >= self.last.at,
+            "a stamp is never below one that the leader or the machine has seen"
+        );
         if leads {
             self.last.at = at;
             let slews_fast = agreed.is_some() && !is_near && at.since_ms(real) < FAST_SLEW_BELOW_MS;

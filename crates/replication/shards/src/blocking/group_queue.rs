@@ -53,6 +53,15 @@ pub(super) enum WakeSet {
     Granted(Vec<(WaiterId, Grant)>),
 }
 
+impl WakeSet {
+    pub fn is_empty(&self) -> bool {
+        match self {
+            Self::Everyone(readers) => readers.is_empty(),
+            Self::Granted(readers) => readers.is_empty(),
+        }
+    }
+}
+
 /// How many entries are reserved for other readers.
 #[derive(Clone, Copy, Debug, Default)]
 struct ReservedCounts {

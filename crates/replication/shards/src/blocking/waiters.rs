@@ -314,26 +314,21 @@ impl Waiters {
         until: Instant,
         woken: &mut Vec<WaiterId>,
     ) {
-        let Some(queue) = self.queues.group(key, name) else { return };
-        let quota = |id| match self.waiters.get(&id) {
-            Some(Waiter { condition: WaitCondition::Group(reader), .. }) => machine.quota(key, reader),
-            Some(_) | None => 0,
-        };
-        let chosen = match name {
-            QueueName::Group(group) => queue
-                .choose(|claim| machine.deliverable(key, group, claim, !queue.has_noack_reader()), &quota),
-            QueueName::Elements(_) if self.pops_held_until.is_some() => return,
-            QueueName::Elements(kind) => queue.choose_pop(machine.poppable(key, *kind)),
-        };
-        match chosen {
-            WakeSet::Everyone(ids) => {
+        match self.choose(key, name, machine) {
+            None => return,
+            Some(WakeSet::Everyone(ids)) => {
                 for id in ids {
                     self.wake(id, State::Woken);
                     woken.push(id);
                 }
             }
-            WakeSet::Granted(chosen) => {
+            Some(WakeSet::Granted(chosen)) => {
                 for (id, grant) in chosen {
+                    debug_assert_eq!(
+                        self.waiters[&id].state,
+                        State::Waiting,
+                        "a reader holds one grant at most"
+                    );
                     self.queues.hold(id, key, name, grant);
                     self.overdue.insert((until, id));
                     self.wake(id, State::Granted(key.clone(), until));
@@ -341,9 +336,28 @@ impl Waiters {
                 }
             }
         }
+        debug_assert!(
+            self.choose(key, name, machine).is_none_or(|left| left.is_empty()),
+            "no reader waits although the grants leave something for it"
+        );
         if let QueueName::Group(group) = name {
             self.queues.schedule(key, name, |claim| machine.recheck_at(key, group, claim));
         }
+    }
+
+    /// The readers of one queue that may wake now. `None` if there is no such queue, or if it is held.
+    fn choose(&self, key: &StreamKey, name: &QueueName, machine: &impl MachineView) -> Option<WakeSet> {
+        let queue = self.queues.group(key, name)?;
+        let quota = |id| match self.waiters.get(&id) {
+            Some(Waiter { condition: WaitCondition::Group(reader), .. }) => machine.quota(key, reader),
+            Some(_) | None => 0,
+        };
+        Some(match name {
+            QueueName::Group(group) => queue
+                .choose(|claim| machine.deliverable(key, group, claim, !queue.has_noack_reader()), &quota),
+            QueueName::Elements(_) if self.pops_held_until.is_some() => return None,
+            QueueName::Elements(kind) => queue.choose_pop(machine.poppable(key, *kind)),
+        })
     }
 
     /// Removes a reader from all queues.

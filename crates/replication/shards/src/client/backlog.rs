@@ -140,7 +140,8 @@ impl Backlog {
             };
             submission.caller.applied.append(&mut own);
             drop_commands(&mut submission, applied);
-            self.returned.insert(sequence, (submission, blocker));
+            let replaced = self.returned.insert(sequence, (submission, blocker));
+            debug_assert!(replaced.is_none(), "the returned submissions keep their order");
         }
     }
 
@@ -163,7 +164,8 @@ impl Backlog {
         let parked = self.parked.iter_mut().find(|(_, of)| of[0].caller.origin == *origin);
         match (blocker, parked) {
             // The command has begun, so it cannot be skipped.
-            (Some(Blocker::Trim(partial)), _) => {
+            (Some(Blocker::Trim(partial)), parked) => {
+                debug_assert!(parked.is_none(), "nothing of a parked origin is in the window");
                 let origin = origin.clone();
                 let finished = self.finish_trim.get().map(|finish| finish(*partial));
                 self.watches.push(Box::pin(async move {

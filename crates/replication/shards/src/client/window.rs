@@ -145,6 +145,7 @@ impl<R> Window<R> {
 
     /// Takes all parts out of a session that has just begun.
     pub(super) fn withdraw(&mut self) -> Vec<Submission<R>> {
+        debug_assert!(!self.parts.iter().any(Pending::may_be_applied), "a new session has sent nothing");
         self.next_sequence = 1;
         self.parts.drain(..).flat_map(Pending::into_submissions).collect()
     }
@@ -161,6 +162,10 @@ impl<R> Window<R> {
 
     /// Makes the commands of the submissions one part and numbers them. A part without submissions refreshes the session.
     pub(super) fn push(&mut self, submissions: Vec<Submission<R>>, now: Instant) {
+        debug_assert!(
+            submissions.is_empty() || !self.is_suspended(),
+            "a suspended session takes no submissions"
+        );
         let since = submissions.first().map_or(now, |first| first.since);
         let count = submissions.iter().map(|submission| submission.count).sum();
         let bytes: usize = submissions.iter().map(|submission| submission.commands.len()).sum();
@@ -218,6 +223,10 @@ impl<R> Window<R> {
             self.suspended_at.map_or(acknowledged_below, |at| at.min(acknowledged_below));
         let part = self.parts.iter_mut().find(|part| part.attempt.is_none())?;
         debug_assert!(acknowledged_below <= part.first_sequence, "an unanswered part is not acknowledged");
+        debug_assert!(
+            self.suspended_at.is_none_or(|at| acknowledged_below <= at),
+            "a deferred command is not acknowledged"
+        );
         let attempt = Attempt(self.next_attempt);
         self.next_attempt += 1;
         part.attempt = Some(attempt);
@@ -354,6 +363,8 @@ impl<R> Window<R> {
         self.next_sequence = 1;
         self.suspended_at = None;
         for part in &mut self.parts {
+            // Under a new number, the machine would apply such a command a second time.
+            assert!(!part.in_doubt, "a command that may have been applied keeps its number");
             part.first_sequence = self.next_sequence;
             part.attempt = None;
             self.next_sequence += u64::from(part.count);

@@ -84,6 +84,15 @@ pub(crate) fn next_step(
         wanted.extend(voters.iter().filter(|voter| !placed.contains(&voter.node())));
     }
     if wanted != *voters {
+        debug_assert!(
+            wanted.difference(voters).all(|new| caught_up.contains(new)),
+            "only a learner that has caught up becomes a voter"
+        );
+        debug_assert!(
+            wanted.len() >= placed.len()
+                || voters.iter().all(|voter| wanted.iter().any(|kept| kept.node() == voter.node())),
+            "a voter leaves only in exchange for a successor"
+        );
         return Some(Step::Replace(wanted));
     }
     let spare: BTreeSet<_> =

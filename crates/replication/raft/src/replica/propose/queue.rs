@@ -332,7 +332,16 @@ impl QueueState {
             parts.push(next.part.clone());
             batch.push(next);
         }
+        debug_assert!(
+            self.in_flight.keys().all(|earlier| *earlier < number),
+            "batches are numbered in the order of the log"
+        );
+        debug_assert!(self.refused.is_empty(), "no batch overtakes a refused one that may be proposed again");
         self.in_flight.insert(number, batch);
+        debug_assert!(
+            !self.waiting.is_empty() || (self.bytes, self.commands) == (0, 0),
+            "only waiting parts are counted"
+        );
         self.announced = None;
         parts
     }
@@ -352,6 +361,14 @@ impl QueueState {
     /// others.
     pub(crate) fn settle_refused(&mut self, retry_from: Option<u64>) -> Vec<Refused> {
         let retried = retry_from.map(|from| self.refused.split_off(&from)).unwrap_or_default();
+        debug_assert!(
+            self.in_flight.is_empty(),
+            "refused batches stay until all batches in flight are decided"
+        );
+        debug_assert!(
+            retried.keys().all(|number| Some(*number) > self.accepted_up_to),
+            "a batch is never proposed again behind a later one"
+        );
         for refused in retried.into_values().rev() {
             for waiting in refused.batch.into_iter().rev() {
                 self.push_front(waiting);

@@ -211,6 +211,10 @@ impl Proposer {
             return Ok(());
         }
         let log_next = if mutants::is_on(Mutant::AcceptMisplacedScript) { 0 } else { self.log_next() };
+        debug_assert!(
+            queue.load().1 <= 1 || mutants::is_on(Mutant::AcceptMisplacedScript),
+            "a batch with scripts is the only one in flight"
+        );
         let term = self.term();
         let evaluated = term.run(async {
             let log_end = queue.log_end.write().await;
