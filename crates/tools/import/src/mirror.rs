@@ -151,7 +151,9 @@ impl<'a> Mirror<'a> {
                 if pass != Pass::Replace && owned.is_some_and(|owned| owned.epoch.key_losses != key_losses) {
                     return Ok(self.leave_alone(key, Conflict::Vanished));
                 }
-                if let Some(target) = target.as_ref().filter(|_| owned.is_none() || pass == Pass::Replace) {
+                if let Some(target) = &target
+                    && (owned.is_none() || pass == Pass::Replace)
+                {
                     Box::pin(Saving { job, key, source: Some(&source), target, complete_at: None }.run())
                         .await?;
                     job.saved.sync()?;
@@ -175,14 +177,18 @@ impl<'a> Mirror<'a> {
         if target.is_none() {
             suspension::forget(job, key);
         }
-        let unseen = target.as_ref().map(|it| &it.summary).filter(|_| owned.is_none() || pass != Pass::Quick);
+        let unseen =
+            if owned.is_none() || pass != Pass::Quick { target.as_ref().map(|it| &it.summary) } else { None };
         if Box::pin(suspension::prepare(&writer, &source.summary, unseen)).await? {
             target = read::stream(&job.target, key).await?;
         }
         let fingerprints = Box::pin(self.write(&writer, &source, target, pass)).await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
-        let group_details = unchanged.map(|before| before.group_details.zip(fingerprints.group_details));
-        Ok(group_details.is_none_or(|group_details| group_details.is_some_and(|(before, now)| before != now)))
+        let Some(before) = unchanged else { return Ok(true) };
+        match (before.group_details, fingerprints.group_details) {
+            (Some(before), Some(now)) => Ok(before != now),
+            _ => Ok(false),
+        }
     }
 
     fn appender<'w>(
@@ -330,7 +336,7 @@ impl<'a> Mirror<'a> {
         // The difference in length is the number of deleted entries, unless some were never copied.
         let is_partial = wanted.oldest.is_some_and(|oldest| oldest < job.arguments.since)
             || self.update_owned(key, |owned| owned.lacks_large_entries);
-        let surplus = target.summary.length.checked_sub(wanted.length).filter(|_| !is_partial);
+        let surplus = if is_partial { None } else { target.summary.length.checked_sub(wanted.length) };
         if copied.is_none() || surplus.map_or(pass == Pass::Quick, |surplus| surplus == 0) {
             return Ok(target);
         }

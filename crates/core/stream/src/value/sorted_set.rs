@@ -99,7 +99,7 @@ impl SortedSet {
     }
 
     pub(super) fn push(&mut self, Member { number, name, .. }: Member) -> bool {
-        let score = Score::new(f64::from_bits(number)).filter(|_| self.score(&name).is_none());
+        let score = if self.score(&name).is_none() { Score::new(f64::from_bits(number)) } else { None };
         score.map(|score| self.insert(name, score)).is_some()
     }
 
@@ -111,19 +111,26 @@ impl SortedSet {
         for (given, name) in members {
             let name = text(name);
             let old = self.score(&name);
-            if if old.is_some() { options.nx } else { options.xx } {
+            let is_excluded = if old.is_some() { options.nx } else { options.xx };
+            if is_excluded {
                 continue;
             }
-            let score = match old.filter(|_| options.incr) {
-                Some(old) => Score::new(old.get() + given.get()).ok_or(Rejection::ScoreNotANumber)?,
-                None => *given,
+            let score = match old {
+                Some(old) if options.incr => {
+                    Score::new(old.get() + given.get()).ok_or(Rejection::ScoreNotANumber)?
+                }
+                _ => *given,
             };
             if old.is_some_and(|old| options.gt && score <= old || options.lt && score >= old) {
                 continue;
             }
             last = Some(score);
             if old != Some(score) {
-                *(if self.remove(name.clone()) { &mut updated } else { &mut added }) += 1;
+                if self.remove(name.clone()) {
+                    updated += 1;
+                } else {
+                    added += 1;
+                }
                 self.insert(name, score);
             }
         }

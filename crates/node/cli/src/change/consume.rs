@@ -33,10 +33,15 @@ pub async fn run(client: &Client, arguments: &ConsumeArguments) -> anyhow::Resul
     let mut consumer = Consumer { client, arguments, wanted, reads_own: arguments.ack, first_read: None };
     let mut is_first = true;
     repeat_until(follow.then_some(POLL_INTERVAL), async || {
-        // The response to a read or to an acknowledgement may have been lost.
-        let drained = consumer.drain().await.inspect_err(|_| consumer.reads_own = arguments.ack);
+        let drained = consumer.drain().await;
+        if drained.is_err() {
+            // The response to a read or to an acknowledgement may have been lost.
+            consumer.reads_own = arguments.ack;
+        }
         // An error in the first round would end the command, although a node has responded. The next round repeats it.
-        if !(std::mem::take(&mut is_first) && *follow && consumer.wanted < wanted) {
+        let ignores_error = is_first && *follow && consumer.wanted < wanted;
+        is_first = false;
+        if !ignores_error {
             drained?;
         }
         Ok((Verdict::Done, consumer.wanted == 0))
@@ -101,7 +106,9 @@ impl Consumer<'_> {
         let ConsumeArguments { stream, group, consumer, claim, .. } = self.arguments;
         let mut command = vec![Text::of("XREADGROUP"), Text::of("GROUP"), group.clone(), consumer.clone()];
         command.extend(["COUNT", &self.wanted.min(ENTRIES_AT_ONCE).to_string()].map(Text::of));
-        if let Some(idle) = claim.filter(|_| !self.reads_own) {
+        if let Some(idle) = *claim
+            && !self.reads_own
+        {
             // The consumer must not claim what it has just printed.
             let idle = idle.max(self.first_read.map_or(Duration::ZERO, |at| at.elapsed() + CLAIM_MARGIN));
             command.extend(["CLAIM", &idle.as_millis().to_string()].map(Text::of));

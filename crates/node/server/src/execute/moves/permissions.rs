@@ -82,17 +82,16 @@ pub async fn check_copies(
 /// What a command brings to its last key.
 fn carried_by(command: &Command, earlier: &BTreeMap<StreamKey, Carried>) -> Carried {
     let mut carried = Carried::default();
-    if matches!(command, Command::Copy(_) | Command::Rename(_))
-        && let Some(from) = command.keys().next()
-    {
-        carried = earlier.get(from).cloned().unwrap_or_default();
-        carried.streams.insert(from.clone());
-    } else if let Command::Restore(restore) = command {
-        carried.names.extend(dead_letters_in_dump(&restore.payload));
-    } else if let Command::Queue(command) = command
-        && let QueueCommand::SetGroupPolicy { change, .. } = &**command
-    {
-        carried.names.extend(change.dead_letter.clone().filter(|name| !name.is_empty()));
+    match command {
+        Command::Copy(_) | Command::Rename(_) if let Some(from) = command.keys().next() => {
+            carried = earlier.get(from).cloned().unwrap_or_default();
+            carried.streams.insert(from.clone());
+        }
+        Command::Restore(restore) => carried.names.extend(dead_letters_in_dump(&restore.payload)),
+        Command::Queue(command) if let QueueCommand::SetGroupPolicy { change, .. } = &**command => {
+            carried.names.extend(change.dead_letter.clone().filter(|name| !name.is_empty()));
+        }
+        _ => {}
     }
     carried
 }
