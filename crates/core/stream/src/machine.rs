@@ -1,8 +1,7 @@
 //! The machine of a shard: batches go in, outcomes and effects come out. Start here.
 //!
 //! Every batch goes through `apply_decoded`: on a replica from `replicated.rs`, in tools and tests from [`Machine::try_apply`].
-//! The result depends on nothing but the
-//! machine and the batch. So all replicas that have applied the same batches hold the same state
+//! The result depends on nothing but the machine and the batch. So all replicas that have applied the same batches hold the same state
 //! ([`Machine::digest`] compares them). The outcome of a command that is refused is a
 //! [`rivermark_commands::Rejection`], replicated like any other. The only error is a cold blob that the host cannot get.
 //!

@@ -76,10 +76,9 @@ fn change_collection(
             written
         }
     };
-    if write.value_type().has_blocking_pops()
-        && write.properties().needs_memory
-        && matches!(written, Ok((_, true)))
-    {
+    let may_add_elements = write.properties().needs_memory;
+    if write.value_type().has_blocking_pops() && may_add_elements && matches!(written, Ok((_, true))) {
+        // This wakes blocked pops.
         effects.entry_added(key);
     }
     written.map(|(outcome, _)| outcome)

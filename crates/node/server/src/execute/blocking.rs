@@ -188,6 +188,7 @@ fn deadline_of(block: Option<Block>) -> Option<Instant> {
     }
 }
 
+/// The null array, which also ends a pop that has timed out.
 fn empty_answer() -> Answer {
     Answer::Outcome(Outcome::Streams(StreamsRead::default()))
 }
@@ -309,10 +310,11 @@ impl BlockedRead<'_, '_> {
     {
         let shards = self.shards;
         let deadline = self.deadline;
-        let register =
+        // A wait goes to its leader when it is first polled.
+        let new_wait =
             |topology: &Topology| conditions(topology).map(|all| shards.clients.wait(all, deadline));
         let mut planned = shards.topology();
-        let mut wait = register(&planned);
+        let mut wait = new_wait(&planned);
         // The connection cancels a wait when its client disconnects, but not an attempt. If the client disconnected during one,
         // nothing else would end the wait.
         while !self.reader.client.is_gone() {
@@ -339,7 +341,7 @@ impl BlockedRead<'_, '_> {
             if latest.slot_map_epoch() != planned.slot_map_epoch()
                 && conditions(&latest) != conditions(&planned)
             {
-                wait = register(&latest);
+                wait = new_wait(&latest);
             }
             planned = latest;
             if let Some(waiter) = &self.waiter {

@@ -69,7 +69,7 @@ pub async fn resolve(node: &Node, pending: PendingScript) -> Result<Command, Rep
         (Some(resolved), _) => resolved,
         (None, Code::Source(script)) => {
             manage::check(node, script).await?;
-            // EVAL needs neither the metadata shard nor room in the cache.
+            // This is a write to the metadata shard. EVAL goes on if that is unavailable, or if the cache is full.
             if let Err(error) = node.scripts.store(script, false).await {
                 tracing::debug!(%error, "cannot cache a script");
             }

@@ -100,7 +100,7 @@ pub enum Task {
     ReadGroup(BlockingReadGroup, Permit),
     /// A blocking pop.
     Pop(Box<MultiKeyWrite>, Block, Permit),
-    /// A script whose code this node does not have yet.
+    /// A script whose code this node does not have yet. The task gets the code, and then proposes the script.
     FindScript(Box<PendingScript>),
     /// A script that declares no keys, or keys of several shards.
     RouteScript(Command),

@@ -101,14 +101,14 @@ impl Queues {
         self.by_key.get(key).is_some_and(|queues| !queues.groups.is_empty())
     }
 
-    /// The groups of the key that have readers.
-    pub fn groups_of(&self, key: &StreamKey) -> Vec<QueueName> {
+    /// The queues of the key's groups and pops that have readers.
+    pub fn queues_of(&self, key: &StreamKey) -> Vec<QueueName> {
         self.by_key.get(key).map(|queues| queues.groups.keys().cloned().collect()).unwrap_or_default()
     }
 
     pub fn groups_removed_by(&self, effect: &Effect) -> Vec<(StreamKey, QueueName)> {
         let all_of = |key: &StreamKey| {
-            self.groups_of(key)
+            self.queues_of(key)
                 .into_iter()
                 .filter(is_group)
                 .map(|group| (key.clone(), group))

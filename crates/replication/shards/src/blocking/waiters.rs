@@ -190,7 +190,7 @@ impl Waiters {
         self.queues.has_groups(key)
     }
 
-    /// The groups of a stream may have more to deliver. Returns the readers to wake.
+    /// The groups of a stream may have more to deliver, or a list or sorted set more to pop. Returns the readers to wake.
     pub fn offer(
         &mut self,
         key: &StreamKey,
@@ -198,8 +198,8 @@ impl Waiters {
         grant_until: Instant,
     ) -> Vec<WaiterId> {
         let mut woken = Vec::new();
-        for group in self.queues.groups_of(key) {
-            self.grant(key, &group, machine, grant_until, &mut woken);
+        for queue in self.queues.queues_of(key) {
+            self.grant(key, &queue, machine, grant_until, &mut woken);
         }
         woken
     }

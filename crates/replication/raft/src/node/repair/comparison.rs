@@ -55,7 +55,7 @@ impl Comparison {
 
 impl Replica {
     async fn propose_checkpoint(&self) -> Result<u64, String> {
-        let _no_scripts = self.proposals.log_end.read().await;
+        let _no_scripts = self.proposals.checkpoint_gate.read().await;
         let payload = if self.shard == ShardId::METADATA {
             Command::noop().encode()
         } else {

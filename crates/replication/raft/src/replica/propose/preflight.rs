@@ -145,7 +145,8 @@ impl Preflight {
         .await?
     }
 
-    pub(super) fn has_scripts(&self, payload: &Bytes) -> bool {
+    /// False until the shard's first script, so that a shard without scripts need not decode each batch.
+    pub(super) fn must_run_scripts(&self, payload: &Bytes) -> bool {
         self.cell.read(StateMachine::position) > 0
             && self.scripts.as_ref().is_some_and(|runner| runner.has_scripts(payload))
     }
@@ -154,6 +155,7 @@ impl Preflight {
     pub(super) async fn run_scripts(&mut self, payload: Bytes, log_next: u64) -> Option<Bytes> {
         let mut applied_next = self.cell.applied_next();
         applied_next.wait_for(|next| *next >= log_next).await.ok()?;
+        // The batch without a number is the one for expired keys and timers.
         while self.queue.is_in_flight(None) {
             let _ = timeout(EXPIRY_POLL_INTERVAL, applied_next.changed()).await;
         }

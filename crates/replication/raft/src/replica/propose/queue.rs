@@ -63,7 +63,7 @@ pub(crate) struct ProposeQueue {
     /// The number of the check that the proposer is in, while that waits for this node's disk.
     pub(crate) preflight: Mutex<Option<u64>>,
     /// Locked for writing from before scripts run until their batch is proposed. A checkpoint in between would make them run again.
-    pub(crate) log_end: tokio::sync::RwLock<()>,
+    pub(crate) checkpoint_gate: tokio::sync::RwLock<()>,
     /// Scripts have a limit of their own, so a leader that runs them is not stalled.
     pub(crate) runs_scripts: Arc<AtomicBool>,
 }

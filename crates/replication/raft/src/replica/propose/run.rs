@@ -195,7 +195,7 @@ impl Proposer {
             builder.push_encoded_part(&part.bytes);
         }
         let payload = builder.finish();
-        self.plan.has_scripts = self.preflight.has_scripts(&payload);
+        self.plan.has_scripts = self.preflight.must_run_scripts(&payload);
         if self.plan.has_scripts {
             Box::pin(self.propose_scripts(number, payload)).await
         } else {
@@ -208,6 +208,7 @@ impl Proposer {
         if mutants::is_on(Mutant::AcceptMisplacedScript) {
             self.plan.has_scripts = false;
         } else if queue.state.lock().put_back_unless_alone(number) {
+            // It is proposed again once nothing is in flight, because `plan.has_scripts` allows only one batch.
             return Ok(());
         }
         let log_next = if mutants::is_on(Mutant::AcceptMisplacedScript) { 0 } else { self.log_next() };
@@ -217,10 +218,10 @@ impl Proposer {
         );
         let term = self.term();
         let evaluated = term.run(async {
-            let log_end = queue.log_end.write().await;
-            Some((self.preflight.run_scripts(payload, log_next).await?, log_end))
+            let gate = queue.checkpoint_gate.write().await;
+            Some((self.preflight.run_scripts(payload, log_next).await?, gate))
         });
-        let Some((payload, _log_end)) = evaluated.await.flatten() else {
+        let Some((payload, _gate)) = evaluated.await.flatten() else {
             self.give_back(Some(number));
             return Ok(());
         };
