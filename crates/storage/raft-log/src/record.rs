@@ -48,6 +48,8 @@ const MAGIC: &[u8; 8] = b"RVMKRLOG";
 const HEADER_LENGTH: usize = 40;
 const HEADER_COPIES: [usize; 2] = [0, 512];
 const ALIGNMENT: usize = 8;
+/// The search for a frame skips zeros in steps of this size.
+const SEARCH_BYTES: usize = 4096;
 const FLAG_HAS_ID: u8 = 1;
 const FLAG_COMMITTED: u8 = 2;
 
@@ -294,9 +296,18 @@ pub(crate) fn size_with_payload(length: usize) -> usize {
 /// Offset of the next valid frame at or after `from`, which must be a multiple of 8.
 pub(crate) fn find_frame(bytes: &[u8], from: usize, seed: u32) -> Option<usize> {
     debug_assert!(from.is_multiple_of(ALIGNMENT));
-    (from..bytes.len().saturating_sub(FRAME_BYTES - 1))
-        .step_by(ALIGNMENT)
-        .find(|at| Frame::decode(&bytes[*at..], seed).is_some())
+    let end = bytes.len().saturating_sub(FRAME_BYTES - 1);
+    for start in (from..end).step_by(SEARCH_BYTES) {
+        // Most of a new segment is zeros, and no header is. Trying each offset there takes an unoptimised build seconds.
+        if bytes[start..].starts_with(&[0; SEARCH_BYTES + FRAME_BYTES]) {
+            continue;
+        }
+        let mut offsets = (start..end.min(start + SEARCH_BYTES)).step_by(ALIGNMENT);
+        if let Some(at) = offsets.find(|at| Frame::decode(&bytes[*at..], seed).is_some()) {
+            return Some(at);
+        }
+    }
+    None
 }
 
 /// Encodes a hard state as a frame's payload.
@@ -374,6 +385,19 @@ mod tests {
         bytes.extend_from_slice(&payload);
         bytes.resize(frame.size(), 0);
         (frame, bytes)
+    }
+
+    #[test]
+    fn a_frame_is_found_at_any_offset_among_zeros() {
+        let (_, frame) = encoded(Record::Mark, b"", 5);
+        let length = 3 * SEARCH_BYTES;
+        assert_eq!(find_frame(&vec![0; length], 8, 5), None);
+        for at in (8..=length - frame.len()).step_by(ALIGNMENT) {
+            let mut bytes = vec![0; length];
+            bytes[at..at + frame.len()].copy_from_slice(&frame);
+            assert_eq!(find_frame(&bytes, 8, 5), Some(at));
+            assert_eq!(find_frame(&bytes, at + 8, 5), None);
+        }
     }
 
     #[test]
