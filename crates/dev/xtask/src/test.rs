@@ -20,12 +20,16 @@ use crate::workspace::target_directory;
 /// How many steps with clusters run at the same time.
 const LANES: usize = 2;
 /// The steps that CI leaves out, by the beginning of their names. docs/contributing/testing.md says when to run each.
-const SLOW: [&str; 7] = [
+const SLOW: [&str; 11] = [
     "simulation finds",
     "simulation of faults",
+    "simulation of scenarios",
     "simulation of resharding",
     "simulation of slow disks",
     "simulation of dead nodes",
+    "model",
+    "differential",
+    "clients redis-rs",
     "packages",
     "compose",
 ];
