@@ -15,6 +15,8 @@ use crate::{image, kubernetes, releases, simulate, suites};
 const TEST_IMAGE: &str = "rivermark-test";
 /// How many tests of one step run at the same time, in the steps with the most tests. Each starts a cluster of its own.
 const TESTS_AT_ONCE: &str = "2";
+/// The same for tests that hardly compute, because they wait for the rounds of an import.
+const WAITING_TESTS_AT_ONCE: &str = "4";
 /// The modules of `tests/extended.rs` that are steps. A test belongs to the first that contains it.
 const MODULES: [&str; 8] =
     ["cluster::upgrade", "cluster", "backup", "compat", "compose", "import", "redis_rs", "tidy"];
@@ -126,7 +128,7 @@ fn clusters() -> Vec<Definition> {
             .with(|command| command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"])),
         module("upgrades", "cluster::upgrade", TESTS_AT_ONCE).provided(releases::require),
         pytest("browser", PYTHON_CONSOLE, "tests/console").needs(&[CHROMIUM, REDIS_CLI]),
-        module("import", "import", TESTS_AT_ONCE)
+        module("import", "import", WAITING_TESTS_AT_ONCE)
             .needs(&SERVERS)
             .needs(&[OPENSSL])
             .provided(releases::require),
