@@ -15,7 +15,7 @@ use rivermark_types::number_text;
 use crate::limits::{Clock, Watchdog, with_stack};
 use crate::number::number_of;
 use crate::replies::{ResultWriter, to_lua};
-use crate::{header, json, msgpack};
+use crate::{header, json, msgpack, varargs};
 
 /// If compiled scripts and the variables of libraries take more than this, the interpreter starts afresh.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -141,9 +141,13 @@ impl Sandbox {
     fn new(watchdog: &Arc<Watchdog>) -> Result<Self> {
         let lua = Lua::new();
         let native = native_functions(&lua, watchdog)?;
-        let libraries: Table = lua.load(include_str!("libraries.lua")).set_name("=sandbox").call(&native)?;
-        let exports: Table =
-            lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call((native, libraries))?;
+        // Each file builds on what the one before it returns.
+        let mut exports = lua.create_table()?;
+        for source in
+            [include_str!("standard.lua"), include_str!("libraries.lua"), include_str!("sandbox.lua")]
+        {
+            exports = lua.load(source).set_name("=sandbox").call((&native, exports))?;
+        }
         let watchdog = Arc::clone(watchdog);
         lua.set_interrupt(move |_| watchdog.check().map(|()| VmState::Continue));
         Ok(Self {
@@ -277,7 +281,7 @@ fn ask_host(
 fn compile(lua: &Lua, code: &[u8], name: &str, globals: Table) -> Result<Function> {
     let bytecode = mlua::chunk::Compiler::new()
         .set_disabled_builtins(["unpack"])
-        .compile(code)
+        .compile(varargs::declare_arg(code))
         .map_err(|error| Error::runtime(format!("{}:{}", &name[1..], message_of(&error))))?;
     lua.load(bytecode).set_name(name).set_mode(ChunkMode::Binary).set_environment(globals).into_function()
 }
@@ -304,7 +308,7 @@ fn describe(registered: &Table) -> Result<Vec<FunctionInfo>> {
     Ok(functions)
 }
 
-/// The functions that the two Lua files build on. Scripts cannot reach this table.
+/// The functions that the Lua files build on. Scripts cannot reach this table.
 fn native_functions(lua: &Lua, shared: &Arc<Watchdog>) -> Result<Table> {
     let native = lua.create_table()?;
     native.set("null", Value::NULL)?;

@@ -1,6 +1,6 @@
 //! `cjson`. Scripts rely on it to pass bytes that are no UTF-8, and to read NaN and Infinity, all of which `serde_json` refuses.
 
-use mlua::{Error, Lua, Result, Table, Value};
+use mlua::{Error, Function, Lua, Result, Table, Value};
 
 use crate::limits::Watchdog;
 use crate::number::{index_of, number_of, with_digits};
@@ -10,10 +10,11 @@ const DEPTH_MAX: usize = 1000;
 
 pub(crate) struct Encoder<'a> {
     out: Vec<u8>,
-    /// The table `JSON_DEFAULTS` of `sandbox.lua`, or the script's copy of it.
+    /// The table `JSON_DEFAULTS` of `libraries.lua`, or the script's copy of it.
     options: &'a Table,
     depth_max: usize,
     digits: usize,
+    metatable_of: Function,
     watchdog: &'a Watchdog,
 }
 
@@ -21,7 +22,8 @@ impl<'a> Encoder<'a> {
     pub fn encode(value: &Value, options: &'a Table, watchdog: &'a Watchdog) -> Result<Vec<u8>> {
         let depth_max = options.raw_get::<usize>("encode_max_depth")?.min(DEPTH_MAX);
         let digits = options.raw_get::<usize>("encode_number_precision")?.clamp(1, 17);
-        let mut encoder = Self { out: Vec::new(), options, depth_max, digits, watchdog };
+        let metatable_of = options.raw_get("metatable_of")?;
+        let mut encoder = Self { out: Vec::new(), options, depth_max, digits, metatable_of, watchdog };
         encoder.value(value, 0)?;
         Ok(encoder.out)
     }
@@ -66,7 +68,8 @@ impl<'a> Encoder<'a> {
 
     /// `None` if the table is to be an object.
     fn array_length(&self, table: &Table) -> Result<Option<usize>> {
-        if let Some(metatable) = table.metatable()
+        // `Table::metatable` would panic at the memory limit.
+        if let Value::Table(metatable) = self.metatable_of.call(table)?
             && metatable.raw_get("__is_cjson_array")?
         {
             return Ok(Some(table.raw_len()));
@@ -107,10 +110,14 @@ impl<'a> Encoder<'a> {
             (Value::String(text), _) => self.string(&text.as_bytes())?,
             (Value::Nil | Value::LightUserData(_), _) => self.out.extend(b"null"),
             (Value::Boolean(flag), _) => self.out.extend(flag.to_string().bytes()),
-            (_, Some(number)) if number.is_finite() || self.options.raw_get("encode_invalid_numbers")? => {
-                self.out.extend(with_digits(number, self.digits).bytes());
+            (_, Some(number)) if number.is_finite() => {
+                self.out.extend(with_digits(number, self.digits).bytes())
             }
-            (_, Some(_)) => return Err(refusal("number", "must not be NaN or Inf")),
+            (_, Some(number)) => match self.options.raw_get("encode_invalid_numbers")? {
+                Value::Boolean(false) => return Err(refusal("number", "must not be NaN or Inf")),
+                Value::String(form) if form == "null" => self.out.extend(b"null"),
+                _ => self.out.extend(with_digits(number, self.digits).bytes()),
+            },
             _ => return Err(refusal(value.type_name(), "type not supported")),
         }
         Ok(())
@@ -148,6 +155,7 @@ pub(crate) struct Decoder<'a> {
     at: usize,
     depth_max: usize,
     array_metatable: Option<Table>,
+    takes_invalid_numbers: bool,
     watchdog: &'a Watchdog,
 }
 
@@ -156,7 +164,9 @@ impl<'a> Decoder<'a> {
         let depth_max = options.raw_get::<usize>("decode_max_depth")?.min(DEPTH_MAX);
         let marks_arrays = options.raw_get("decode_array_with_array_mt")?;
         let array_metatable = if marks_arrays { options.raw_get("array_metatable")? } else { None };
-        let mut decoder = Self { lua, text, at: 0, depth_max, array_metatable, watchdog };
+        let takes_invalid_numbers = options.raw_get("decode_invalid_numbers")?;
+        let mut decoder =
+            Self { lua, text, at: 0, depth_max, array_metatable, takes_invalid_numbers, watchdog };
         let value = decoder.value(0)?;
         if decoder.peek().is_some() { Err(decoder.expected("the end")) } else { Ok(value) }
     }
@@ -222,10 +232,24 @@ impl<'a> Decoder<'a> {
             "true" => Value::Boolean(true),
             "false" => Value::Boolean(false),
             "null" => Value::NULL,
-            number => Value::Number(number.parse().map_err(|_| self.expected("value"))?),
+            word => Value::Number(self.number(word).ok_or_else(|| self.expected("value"))?),
         };
         self.at += length;
         Ok(value)
+    }
+
+    /// The numbers that JSON does not have are those such as `+1`, `01`, `0x1f`, `nan` and `inf`.
+    fn number(&self, word: &str) -> Option<f64> {
+        let (sign, digits) = word.strip_prefix('-').map_or((1.0, word), |digits| (-1.0, digits));
+        let is_valid =
+            matches!(digits.as_bytes(), [b'1'..=b'9', ..] | [b'0'] | [b'0', b'.' | b'e' | b'E', ..]);
+        if !is_valid && !self.takes_invalid_numbers {
+            return None;
+        }
+        match digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
+            Some(hexadecimal) => u64::from_str_radix(hexadecimal, 16).ok().map(|number| sign * number as f64),
+            None => word.parse().ok(),
+        }
     }
 
     fn string(&mut self) -> Result<Value> {

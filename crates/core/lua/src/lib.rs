@@ -9,10 +9,10 @@ mod json;
 mod limits;
 mod msgpack;
 mod number;
-
 mod replies;
 #[cfg(test)]
 mod tests;
+mod varargs;
 
 pub use crate::header::{library_name, script_flags};
 pub use crate::interpreter::{Aborted, Host, Interpreter, Invocation};

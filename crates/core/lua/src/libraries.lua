@@ -1,112 +1,53 @@
--- The libraries that scripts get: those of Lua 5.1 without I/O, and cjson, cmsgpack, struct and bit.
--- Luau's own additions are left out, because some of them cannot be interrupted.
-local native = ...
-
-local function pick(library, names)
-    local picked = {}
-    for name in string.gmatch(names, "%S+") do
-        picked[name] = assert(library[name], name)
-    end
-    return picked
-end
-
--- Strings, tables and numbers.
-
-local strings = pick(string, "byte char format len lower reverse sub upper")
-
--- The interpreter checks the time between the steps of a match, but one step may compare the whole pattern at each position.
-local MATCH_STEPS_MAX = 2 ^ 31
-for name, search in pick(string, "find gmatch gsub match") do
-    strings[name] = function(text, pattern, ...)
-        if type(text) == "string" and type(pattern) == "string" and #text * #pattern > MATCH_STEPS_MAX then
-            native.time_out()
-        end
-        return search(text, pattern, ...)
-    end
-end
-strings.gfind = strings.gmatch
-
--- A search without a pattern takes linear time.
-local find = strings.find
-function strings.find(text, part, from, is_plain)
-    if not is_plain or type(text) ~= "string" or type(part) ~= "string" or #text * #part <= MATCH_STEPS_MAX then
-        return find(text, part, from, is_plain)
-    end
-    local skipped = #text - #string.sub(text, from or 1)
-    local offset = native.find(text, part, skipped)
-    if not offset then
-        return nil
-    end
-    return skipped + offset + 1, skipped + offset + #part
-end
-
--- In a replacement, Lua 5.1 ignores a `%` that escapes nothing, and Luau refuses it.
-local gsub = strings.gsub
-local function unescape(escaped)
-    return not string.find(escaped, "[%d%%]") and escaped
-end
-function strings.gsub(text, pattern, replacement, ...)
-    if type(replacement) == "string" then
-        replacement = string.gsub(replacement, "%%(.)", unescape)
-    end
-    return gsub(text, pattern, replacement, ...)
-end
-
-function strings.rep(text, count)
-    return text == "" and "" or string.rep(text, count)
-end
-
-local tables = pick(table, "concat foreach foreachi getn insert maxn remove")
-
-local function is_less(one, other)
-    return one < other
-end
-
--- The interpreter checks the time only if the comparison is a function of Lua.
-function tables.sort(items, precedes)
-    table.sort(items, precedes or is_less)
-end
-
-local numbers = pick(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log log10 max min modf
-    pi pow rad random randomseed sin sinh sqrt tan tanh]])
-numbers.mod = math.fmod
-
--- Luau's bounds have 32 bits.
-function numbers.random(low, high)
-    if not low then
-        return math.random()
-    elseif not high then
-        return numbers.random(1, low)
-    end
-    local count = math.floor(high) - math.floor(low) + 1
-    assert(count > 0, "bad argument to 'random' (interval is empty)")
-    return math.floor(low) + math.floor(math.random() * count)
-end
+-- The libraries that Redis adds to Lua: bit, cjson, cmsgpack and struct.
+local native, standard = ...
+local to_text = standard.to_text
 
 -- bit, whose results are signed.
 
 local bit = {}
 
-function bit.tobit(number)
-    local unsigned = bit32.bor(number)
-    return unsigned >= 2 ^ 31 and unsigned - 2 ^ 32 or unsigned
+-- Redis adds this to an argument, and takes the low bits of the sum's mantissa. That rounds to the nearest integer, and above 2^51
+-- gives other bits than the number has. Hashes that were computed in Redis depend on both.
+local ROUNDING = 2 ^ 52 + 2 ^ 51
+
+local function bits_of(number)
+    local sum = number + ROUNDING
+    return if sum >= 2 ^ 52 and sum < 2 ^ 53 then sum % 2 ^ 32 else (string.unpack("<I4", string.pack("<d", sum)))
 end
 
-for name, own in { band = "band", bor = "bor", bxor = "bxor", bnot = "bnot", bswap = "byteswap" } do
-    bit[name] = function(...)
-        return bit.tobit(bit32[own](...))
+local function signed(bits)
+    return if bits >= 2 ^ 31 then bits - 2 ^ 32 else bits
+end
+
+function bit.tobit(number)
+    return signed(bits_of(number))
+end
+
+for name, own in { bnot = bit32.bnot, bswap = bit32.byteswap } do
+    bit[name] = function(number)
+        return signed(own(bits_of(number)))
     end
 end
 
-for name, own in { lshift = "lshift", rshift = "rshift", arshift = "arshift", rol = "lrotate", ror = "rrotate" } do
+for name, own in { band = bit32.band, bor = bit32.bor, bxor = bit32.bxor } do
+    bit[name] = function(first, ...)
+        local bits = bits_of(first)
+        for index = 1, select("#", ...) do
+            bits = own(bits, bits_of((select(index, ...))))
+        end
+        return signed(bits)
+    end
+end
+
+for name, own in { lshift = bit32.lshift, rshift = bit32.rshift, arshift = bit32.arshift, rol = bit32.lrotate, ror = bit32.rrotate } do
     bit[name] = function(number, by)
-        return bit.tobit(bit32[own](number, bit32.band(by, 31)))
+        return signed(own(bits_of(number), bits_of(by) % 32))
     end
 end
 
 function bit.tohex(number, digits)
     digits = bit.tobit(digits or 8)
-    local text = string.format(digits < 0 and "%08X" or "%08x", bit32.bor(number))
+    local text = string.format(digits < 0 and "%08X" or "%08x", bits_of(number))
     return string.sub(text, 9 - math.min(math.abs(digits), 8))
 end
 
@@ -117,47 +58,59 @@ local JSON_DEFAULTS = table.freeze({
     decode_max_depth = 1000,
     encode_number_precision = 14,
     encode_invalid_numbers = false,
+    decode_invalid_numbers = true,
     encode_keep_buffer = true,
     decode_array_with_array_mt = false,
     array_metatable = table.freeze({ __is_cjson_array = true }),
+    metatable_of = getmetatable,
     sparse_convert = false,
     sparse_ratio = 2,
     sparse_safe = 10,
 })
-local json_options = JSON_DEFAULTS
-local cjson = { null = native.null }
 
-local function json_option(name, value)
-    if value ~= nil then
-        json_options = table.clone(json_options)
-        json_options[name] = value ~= "off" and value
+-- Returns the library, and a function that resets its options.
+local function new_cjson()
+    local options = JSON_DEFAULTS
+    local library = { null = native.null, _NAME = "cjson", _VERSION = "2.1.0" }
+
+    local function option(name, value)
+        if value ~= nil then
+            options = table.clone(options)
+            options[name] = value ~= "off" and value
+        end
+        return options[name]
     end
-    return json_options[name]
-end
 
-for name in JSON_DEFAULTS do
-    if string.find(name, "code_") then
-        cjson[name] = function(value)
-            return json_option(name, value)
+    for name in JSON_DEFAULTS do
+        if string.find(name, "code_") then
+            library[name] = function(value)
+                return option(name, value)
+            end
         end
     end
+
+    function library.encode_sparse_array(convert, ratio, safe)
+        return option("sparse_convert", convert), option("sparse_ratio", ratio), option("sparse_safe", safe)
+    end
+
+    function library.encode(value)
+        return native.encode_json(value, options)
+    end
+
+    function library.decode(text)
+        return native.decode_json(to_text(text), options)
+    end
+
+    function library.new()
+        return (new_cjson())
+    end
+
+    return library, function()
+        options = JSON_DEFAULTS
+    end
 end
 
-function cjson.encode_sparse_array(convert, ratio, safe)
-    return json_option("sparse_convert", convert), json_option("sparse_ratio", ratio), json_option("sparse_safe", safe)
-end
-
-function cjson.encode(value)
-    return native.encode_json(value, json_options)
-end
-
-function cjson.decode(text)
-    return native.decode_json(text, json_options)
-end
-
-function cjson.new()
-    return cjson
-end
+local cjson, reset_cjson = new_cjson()
 
 -- cmsgpack.
 
@@ -214,10 +167,10 @@ end
 
 local function pack_field(field, value)
     if field.letter == "s" then
-        return value .. "\0"
+        return to_text(value) .. "\0"
     elseif field.letter == "c" then
-        assert(string.len(value) >= field.size, "string too short")
-        return string.sub(value, 1, field.size == 0 and -1 or field.size)
+        assert(string.len(to_text(value)) >= field.size, "string too short")
+        return string.sub(to_text(value), 1, field.size == 0 and -1 or field.size)
     elseif field.letter == "f" or field.letter == "d" then
         return string.pack(field.order .. field.letter, value)
     end
@@ -280,48 +233,17 @@ function struct.size(format)
     return length
 end
 
-local globals = pick(_G, [[assert error gcinfo getmetatable ipairs next pairs rawequal rawget rawset select setmetatable tonumber
-    type]])
-globals._VERSION = "Lua 5.1"
-globals.string = table.freeze(strings)
-globals.table = table.freeze(tables)
-globals.math = table.freeze(numbers)
-globals.coroutine = table.freeze(pick(coroutine, "create resume running status wrap yield"))
-globals.os = table.freeze({ clock = native.clock })
+local globals = standard.globals
 globals.bit = table.freeze(bit)
 globals.cjson = table.freeze(cjson)
 globals.cmsgpack = table.freeze(cmsgpack)
 globals.struct = table.freeze(struct)
 
--- Lua 5.1 prints 14 digits, and Luau as many as the number has.
-function globals.tostring(value)
-    return type(value) == "number" and string.format("%.14g", value) or tostring(value)
-end
-
--- Dramatiq unpacks ever longer tables to find this limit of Lua 5.1. With Luau's own limit, that search would hold up the shard.
-local UNPACKED_MAX = 7999
-function globals.unpack(items, first, last)
-    if (last or rawlen(items)) - (first or 1) >= UNPACKED_MAX then
-        error("too many results to unpack", 2)
-    end
-    return unpack(items, first, last)
-end
-
--- No script may stop the collector for the next one.
-function globals.collectgarbage(option)
-    if option == nil or option == "collect" then
-        collectgarbage()
-    end
-    return option == "count" and collectgarbage(option) or 0
-end
-
-getmetatable("").__index = strings
-table.freeze(getmetatable(""))
-
 return {
     globals = globals,
+    to_text = to_text,
     reset = function(seed)
-        json_options = JSON_DEFAULTS
-        math.randomseed(seed)
+        reset_cjson()
+        globals.math.randomseed(seed)
     end,
 }

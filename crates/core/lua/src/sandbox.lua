@@ -87,7 +87,8 @@ function redis.sha1hex(...)
     if select("#", ...) ~= 1 then
         fail("wrong number of arguments")
     end
-    return native.sha1hex(... or "")
+    local text = libraries.to_text((...))
+    return native.sha1hex(if type(text) == "string" then text else "")
 end
 
 function redis.status_reply(text)
@@ -139,11 +140,41 @@ function globals.pcall(...)
     return protected(pcall(...))
 end
 
-function globals.xpcall(body, handler)
-    return xpcall(body, function(problem)
-        return handler(native.caught(problem))
-    end)
+local function checked(is_ok, ...)
+    if is_ok then
+        return true, ...
+    end
+    return false, native.caught((...))
 end
+
+function globals.xpcall(body, handler)
+    return checked(xpcall(body, function(problem)
+        return handler(native.caught(problem))
+    end))
+end
+
+-- A coroutine catches errors too.
+local coroutines = { create = coroutine.create, running = coroutine.running, status = coroutine.status, yield = coroutine.yield }
+
+function coroutines.resume(...)
+    return checked(coroutine.resume(...))
+end
+
+local function raised(is_ok, ...)
+    if not is_ok then
+        error((...), 0)
+    end
+    return ...
+end
+
+function coroutines.wrap(body)
+    local thread = coroutine.create(body)
+    return function(...)
+        return raised(coroutines.resume(thread, ...))
+    end
+end
+
+globals.coroutine = table.freeze(coroutines)
 
 function globals.loadstring(code)
     local is_ok, result = globals.pcall(native.load, code, globals)
@@ -153,8 +184,20 @@ function globals.loadstring(code)
     return nil, result
 end
 
+function globals.load(next_piece)
+    local pieces = {}
+    repeat
+        local piece = next_piece()
+        table.insert(pieces, piece)
+    until piece == nil or piece == ""
+    return globals.loadstring(table.concat(pieces))
+end
+
+-- What the code calls once `varargs.rs` has declared `arg` in it. A loop over the globals does not see it.
+local hidden = { __pack_arguments = table.pack }
+
 frozen(globals, function(_, name)
-    return inputs[name] or missing(_, name)
+    return inputs[name] or hidden[name] or missing(_, name)
 end)
 
 -- Libraries.
@@ -207,7 +250,9 @@ function common.register_function(...)
 end
 
 frozen(common, missing)
-local loading_globals = frozen({ redis = common, server = common }, missing)
+local loading_globals = frozen({ redis = common, server = common }, function(_, name)
+    return hidden[name] or missing(_, name)
+end)
 
 -- Each leader loads a library anew. Without a clock or random numbers, it registers the same functions every time.
 local library_globals = frozen({}, function(_, name)

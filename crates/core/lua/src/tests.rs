@@ -79,12 +79,27 @@ fn no_script_exceeds_its_memory() {
     for source in [
         "return #string.rep('x', 5e6)",
         "pcall(string.rep, 'x', 5e6) return 1",
+        "coroutine.resume(coroutine.create(string.rep), 'x', 5e7) return 1",
+        "pcall(coroutine.wrap(string.rep), 'x', 5e7) return 1",
+        "xpcall(function() return ('x'):rep(5e7) end, error) return 1",
         "local t = {} while true do t = {t} end",
         &format!("{SHARED} cjson.encode(t)"),
         &format!("{SHARED} cmsgpack.pack(t)"),
     ] {
         assert_eq!(run(source, limits), Err(ScriptLimit::Memory), "{source}");
     }
+}
+
+#[test]
+fn the_bindings_do_not_panic_at_the_memory_limit() {
+    // Each level holds references, whose stack must grow. The ballast decides at which of them the memory ends.
+    let source = "local t = {} for i = 1, 990 do t = setmetatable({t}, {}) end
+        local ballast = string.rep('x', ARGV[1]) return #cjson.encode(t) + #ballast";
+    let limits = ScriptLimits { memory_bytes: 256 << 10, ..AMPLE };
+    let results = Vec::from_iter(
+        (0..40).map(|step| run_in(&mut interpreter(), source, (step * 8192).to_string().as_bytes(), limits)),
+    );
+    assert!(results[0].is_ok() && results[39] == Err(ScriptLimit::Memory), "{results:?}");
 }
 
 #[test]
@@ -191,6 +206,9 @@ fn json() -> impl Strategy<Value = serde_json::Value> {
     })
 }
 
+const WORDS: [&str; 14] =
+    [" function", "(", ")", "...", " end ", " do ", " until ", "--", "[", "=", "]", "'", "\\", "\n"];
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
@@ -200,6 +218,12 @@ proptest! {
         let reply = run_in(&mut interpreter(), source, value.to_string().as_bytes(), AMPLE).expect("within the limits");
         let (_, text) = reply.split_once("\r\n").expect("a bulk string");
         prop_assert_eq!(serde_json::from_str::<serde_json::Value>(text).ok(), Some(value));
+    }
+
+    #[test]
+    fn any_source_with_dots_and_arg_gets_a_reply(words in prop::collection::vec(prop::sample::select(&WORDS[..]), 0..12)) {
+        let source = format!("local arg = ... {}", words.concat());
+        prop_assert!(run(&source, AMPLE).is_ok());
     }
 
     #[test]
