@@ -481,7 +481,7 @@ impl Content for ScriptCache {
         let mut fields = input.fields()?;
         let mut cache = Self::default();
         for script in repeated::read::<Vec<_>>(&mut fields, 1)? {
-            cache.insert(script);
+            cache.insert(script, usize::MAX);
         }
         fields.finish("script cache field").map(|()| cache)
     }

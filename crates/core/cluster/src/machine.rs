@@ -79,6 +79,12 @@ impl Machine {
         &self.progress
     }
 
+    /// The outcome of a command that clients repeat often, if it would change nothing. It then need not enter the log.
+    pub fn outcome_if_done(&self, command: &Command) -> Option<Outcome> {
+        let is_done = matches!(command, Command::CacheScript(it) if self.scripts.is_loaded(&it.script.hash));
+        is_done.then_some(Outcome::Unchanged { epoch: self.topology.epoch })
+    }
+
     /// Applies a committed command.
     pub fn apply(&mut self, command: &Command) -> Outcome {
         if let Command::FindScript(hash) = command
@@ -140,7 +146,8 @@ impl Machine {
             Command::RecordColocation(colocation) => Ok(self.record_colocation(colocation)),
             Command::ResetTime(now) => Ok(self.reset_time(*now)),
             Command::CacheScript(script) => {
-                let has_room = Arc::make_mut(&mut self.scripts).insert(script.clone());
+                let bytes_max = self.topology.settings.script_cache_bytes();
+                let has_room = Arc::make_mut(&mut self.scripts).insert(script.clone(), bytes_max);
                 if has_room { Ok(Change::None) } else { Err(Rejection::ScriptCacheFull) }
             }
             Command::FindScript(_) => Ok(Change::None),

@@ -145,7 +145,7 @@ pub enum Rejection {
     )]
     NeedsForce(Risk),
     #[error(
-        "The loaded scripts fill the cache of 32 MiB: pass data as arguments, and empty it with SCRIPT FLUSH"
+        "The loaded scripts fill the cache: pass data as arguments, and empty it with SCRIPT FLUSH, or raise script-cache-size"
     )]
     ScriptCacheFull,
     #[error("{reason}")]

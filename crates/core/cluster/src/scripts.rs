@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rivermark_commands::script::{FunctionInfo, Script};
-use rivermark_types::limits::{EVAL_SCRIPTS_MAX, LIBRARIES_BYTES_MAX, SCRIPT_CACHE_BYTES_MAX};
+use rivermark_types::limits::{EVAL_SCRIPTS_MAX, LIBRARIES_BYTES_MAX};
 
 /// What a script, a library or a function counts besides its text.
 const OVERHEAD_BYTES: usize = 128;
@@ -40,6 +40,10 @@ impl ScriptCache {
         Some(CachedScript { script, is_loaded: false })
     }
 
+    pub fn is_loaded(&self, hash: &[u8]) -> bool {
+        self.loaded.contains_key(hash)
+    }
+
     /// Makes a script the last to be evicted.
     pub fn touch(&mut self, hash: &[u8]) {
         if let Some(index) = self.evaluated.iter().rposition(|script| script.hash == hash) {
@@ -48,11 +52,11 @@ impl ScriptCache {
     }
 
     /// Returns false if the loaded scripts leave no room for it.
-    pub fn insert(&mut self, CachedScript { script, is_loaded }: CachedScript) -> bool {
-        if self.loaded.contains_key(&script.hash) {
+    pub fn insert(&mut self, CachedScript { script, is_loaded }: CachedScript, bytes_max: usize) -> bool {
+        if self.is_loaded(&script.hash) {
             return true;
         }
-        if self.loaded_bytes + size_of_script(&script) > SCRIPT_CACHE_BYTES_MAX {
+        if self.loaded_bytes + size_of_script(&script) > bytes_max {
             return false;
         }
         self.evaluated.retain(|other| other.hash != script.hash);
@@ -62,7 +66,7 @@ impl ScriptCache {
         } else {
             self.evaluated.push(script);
         }
-        while self.evaluated.len() > EVAL_SCRIPTS_MAX || self.bytes() > SCRIPT_CACHE_BYTES_MAX {
+        while self.evaluated.len() > EVAL_SCRIPTS_MAX || self.bytes() > bytes_max {
             self.evaluated.remove(0);
         }
         true
@@ -70,6 +74,11 @@ impl ScriptCache {
 
     pub fn count(&self) -> usize {
         self.loaded.len() + self.evaluated.len()
+    }
+
+    /// The size of the scripts that only SCRIPT FLUSH removes.
+    pub fn loaded_bytes(&self) -> usize {
+        self.loaded_bytes
     }
 
     pub fn bytes(&self) -> usize {
@@ -142,6 +151,8 @@ impl AddLibraries {
 mod tests {
     use super::*;
 
+    const BYTES_MAX: usize = 1 << 20;
+
     fn script(number: usize, bytes: usize, is_loaded: bool) -> CachedScript {
         CachedScript {
             script: Script { hash: number.to_string().into(), source: vec![0; bytes].into() },
@@ -153,21 +164,21 @@ mod tests {
     fn only_the_least_recently_used_scripts_of_eval_are_evicted() {
         let mut cache = ScriptCache::default();
         for number in 0..=EVAL_SCRIPTS_MAX {
-            cache.insert(script(number, 1, number == 0));
+            cache.insert(script(number, 1, number == 0), BYTES_MAX);
         }
         assert_eq!(cache.count(), EVAL_SCRIPTS_MAX + 1);
         cache.touch(b"1");
-        cache.insert(script(1000, 1, false));
+        cache.insert(script(1000, 1, false), BYTES_MAX);
         assert_eq!([b"0", b"1", b"2", b"3"].map(|hash| cache.get(hash).is_some()), [true, true, false, true]);
     }
 
     #[test]
     fn loaded_scripts_may_fill_the_cache_but_not_exceed_it() {
         let mut cache = ScriptCache::default();
-        cache.insert(script(0, 1, false));
-        assert!(!cache.insert(script(1, SCRIPT_CACHE_BYTES_MAX - OVERHEAD_BYTES + 1, true)));
-        assert!(cache.insert(script(1, SCRIPT_CACHE_BYTES_MAX - OVERHEAD_BYTES, true)));
-        assert_eq!((cache.get(b"0"), cache.bytes()), (None, SCRIPT_CACHE_BYTES_MAX));
+        cache.insert(script(0, 1, false), BYTES_MAX);
+        assert!(!cache.insert(script(1, BYTES_MAX - OVERHEAD_BYTES + 1, true), BYTES_MAX));
+        assert!(cache.insert(script(1, BYTES_MAX - OVERHEAD_BYTES, true), BYTES_MAX));
+        assert_eq!((cache.get(b"0"), cache.bytes()), (None, BYTES_MAX));
     }
 
     #[test]

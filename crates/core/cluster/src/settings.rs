@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use rivermark_types::limits::{
     BLOCK_BYTES_DEFAULT, BLOCK_ENTRIES_DEFAULT, IDEMPOTENT_PAIRS_DEFAULT, IDEMPOTENT_PAIRS_MAX,
-    IDEMPOTENT_S_DEFAULT, IDEMPOTENT_S_MAX,
+    IDEMPOTENT_S_DEFAULT, IDEMPOTENT_S_MAX, SCRIPT_BYTES_MAX, SCRIPT_CACHE_BYTES_DEFAULT,
+    SCRIPT_CACHE_BYTES_MAX,
 };
 use rivermark_types::size::{self, SizeError, Units};
 use rivermark_types::versions;
@@ -31,6 +32,8 @@ pub enum Setting {
     PipelineOrder,
     /// `rebuild-after-seconds`.
     RebuildAfterSeconds,
+    /// `script-cache-size`.
+    ScriptCacheSize,
 }
 
 /// The unit of a setting, which also determines how its value is written.
@@ -86,7 +89,7 @@ fn not_a_value(setting: Setting) -> &'static str {
 
 impl Setting {
     /// Every setting, ordered by number.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::StreamNodeMaxEntries,
         Self::StreamNodeMaxBytes,
         Self::ClusterRedirects,
@@ -94,6 +97,7 @@ impl Setting {
         Self::StreamIdmpMaxsize,
         Self::PipelineOrder,
         Self::RebuildAfterSeconds,
+        Self::ScriptCacheSize,
     ];
 
     /// The number that identifies the setting in encodings.
@@ -106,6 +110,7 @@ impl Setting {
             Self::StreamIdmpMaxsize => 5,
             Self::PipelineOrder => 6,
             Self::RebuildAfterSeconds => 7,
+            Self::ScriptCacheSize => 8,
         }
     }
 
@@ -115,6 +120,7 @@ impl Setting {
             Self::PipelineOrder if value == PipelineOrder::Relaxed as u64 => versions::ACCOUNTS,
             Self::PipelineOrder => versions::PIPELINE_ORDER,
             Self::RebuildAfterSeconds => versions::ACCOUNTS,
+            Self::ScriptCacheSize => versions::SCRIPT_CACHE_SIZE,
             _ => versions::FIRST,
         }
     }
@@ -193,6 +199,14 @@ impl Setting {
                 min: 0,
                 max: u32::MAX as u64,
                 summary: "How long a node may be unreachable before its replicas are rebuilt on other nodes; 0 means never.",
+            },
+            Self::ScriptCacheSize => SettingSpec {
+                name: "script-cache-size",
+                unit: Unit::Bytes,
+                default: SCRIPT_CACHE_BYTES_DEFAULT as u64,
+                min: SCRIPT_BYTES_MAX as u64,
+                max: SCRIPT_CACHE_BYTES_MAX as u64,
+                summary: "How many bytes the cached scripts may take. SCRIPT LOAD is refused once the loaded ones fill it.",
             },
         }
     }
@@ -305,6 +319,10 @@ impl ClusterSettings {
     pub fn pipeline_order(&self) -> PipelineOrder {
         [PipelineOrder::Default, PipelineOrder::Strict, PipelineOrder::Relaxed]
             [self.get(Setting::PipelineOrder) as usize]
+    }
+
+    pub fn script_cache_bytes(&self) -> usize {
+        self.get_u32(Setting::ScriptCacheSize) as usize
     }
 
     fn get_u32(&self, setting: Setting) -> u32 {

@@ -251,8 +251,14 @@ impl Topology {
 
     /// Ignores case.
     pub fn function(&self, name: &[u8]) -> Option<(&Library, &FunctionInfo)> {
-        self.libraries.iter().find_map(|library| {
-            Some((library, library.functions.iter().find(|it| it.name.eq_ignore_ascii_case(name))?))
+        let spelled_alike = self.libraries.iter().find_map(|library| {
+            let index = library.functions.binary_search_by(|it| it.name[..].cmp(name)).ok()?;
+            Some((library, &library.functions[index]))
+        });
+        spelled_alike.or_else(|| {
+            self.libraries.iter().find_map(|library| {
+                Some((library, library.functions.iter().find(|it| it.name.eq_ignore_ascii_case(name))?))
+            })
         })
     }
 

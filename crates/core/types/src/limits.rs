@@ -220,14 +220,26 @@ pub const SCRIPT_BYTES_MAX: usize = MIB;
 /// The sources of all libraries.
 pub const LIBRARIES_BYTES_MAX: usize = 4 * MIB;
 
-/// The sources of all cached scripts. Those from EVAL are evicted to stay below it.
-pub const SCRIPT_CACHE_BYTES_MAX: usize = 32 * MIB;
+/// The sources of all cached scripts, unless `script-cache-size` says otherwise. Those from EVAL are evicted to stay below it.
+pub const SCRIPT_CACHE_BYTES_DEFAULT: usize = 32 * MIB;
+/// The greatest value of `script-cache-size`. Each snapshot of the metadata shard has the whole cache.
+pub const SCRIPT_CACHE_BYTES_MAX: usize = 256 * MIB;
 
 /// How many scripts from EVAL are cached, as in Redis 7.4.
 pub const EVAL_SCRIPTS_MAX: usize = 500;
 
 /// The writes, the messages and the reply of one script. They become one command of a log entry.
 pub const SCRIPT_OUTPUT_BYTES_MAX: usize = COMMAND_BYTES_MAX - MIB;
+/// The same for a script whose limits are extended.
+pub const EXTENDED_OUTPUT_BYTES_MAX: usize = 56 * MIB;
+/// The largest encoded size of a batch with such a script. It must fit a segment of the log.
+pub const EXTENDED_BATCH_BYTES_MAX: usize = EXTENDED_OUTPUT_BYTES_MAX + 3 * MIB;
+/// The default of `script-timeout-ms`. A lower value is never extended.
+pub const SCRIPT_MS_DEFAULT: u64 = 1000;
+/// The default of `script-max-memory`. A lower value is never extended.
+pub const SCRIPT_MEMORY_BYTES_DEFAULT: u64 = 64 * MIB as u64;
+/// For how long a script that has failed beyond its base limits gets only those.
+pub const EXTENSION_WITHHELD_MS: u64 = 10 * 60 * 1000;
 
 /// How deep the tables in a script's reply may be nested.
 pub const SCRIPT_REPLY_DEPTH_MAX: usize = 128;
@@ -316,6 +328,7 @@ const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
 const _: () = assert!(BATCH_BYTES_MAX + MIB < PEER_MESSAGE_BYTES_MAX, "a batch fits a peer message");
+const _: () = assert!(EXTENDED_BATCH_BYTES_MAX + 2 * MIB < PEER_MESSAGE_BYTES_MAX);
 const _: () = assert!(SESSION_REFRESH_MS * 4 < SESSION_IDLE_MS_MAX, "a live router keeps its sessions");
 const _: () = assert!(UNAUTHENTICATED_BULK_BYTES_MAX < REQUEST_BULK_BYTES_MAX);
 const _: () = assert!(REQUEST_BULK_BYTES_MAX < REQUEST_BYTES_MAX);

@@ -89,3 +89,10 @@ pub const PREPARED_RESTORE: u32 = 10;
 
 /// Shards have a role, record their losses and list their changes. A stream has an identity, and its guards hold while an import suspends it.
 pub const STANDBY: u32 = 10;
+
+/// The setting `script-cache-size`.
+pub const SCRIPT_CACHE_SIZE: u32 = 11;
+/// The limits of scripts are extended, their times are distinct, they take turns, and calls name their code by its hash.
+pub const LONG_SCRIPTS: u32 = 11;
+/// The messages of scripts and transactions are published by their shard's leader, in the order of the log.
+pub const LOGGED_MESSAGES: u32 = 11;

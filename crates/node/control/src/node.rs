@@ -82,7 +82,12 @@ impl Node {
             Arc::clone(&clients),
             Arc::clone(&telemetry),
             certificates.clone(),
-            ClientHints::new(Arc::clone(&sentinel), Arc::clone(pubsub.subscribers()), Arc::clone(&telemetry)),
+            ClientHints::new(
+                Arc::clone(&cluster),
+                Arc::clone(&sentinel),
+                Arc::clone(pubsub.subscribers()),
+                Arc::clone(&telemetry),
+            ),
             Arc::clone(&disk),
         ));
         let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));

@@ -332,6 +332,6 @@ fn every_command_and_setting_belongs_to_a_version() {
         &[31, 32, 33, 34, 35, 36, 37, 38],
     ];
     assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
-    assert_eq!(Setting::ALL.map(|setting| setting.version(1)), [1, 1, 1, 1, 1, 3, 9]);
+    assert_eq!(Setting::ALL.map(|setting| setting.version(1)), [1, 1, 1, 1, 1, 3, 9, 11]);
     assert_eq!(Setting::PipelineOrder.version(2), 9);
 }

@@ -84,7 +84,8 @@ impl KnownScripts {
 
     /// `flushes` is from before the script was found in the cluster's cache.
     fn remember(&self, flushes: u64, cached: CachedScript) -> Script {
-        self.with_cache(flushes, |cache| cache.insert(cached.clone()));
+        let bytes_max = self.cluster.topology().settings().script_cache_bytes();
+        self.with_cache(flushes, |cache| cache.insert(cached.clone(), bytes_max));
         cached.script
     }
 

@@ -168,9 +168,9 @@ fn default_password(value: &str) -> UserChange {
 /// Changes the cluster's settings, then sends every shard those that affect how it applies commands.
 async fn replicate(node: &Node, settings: BTreeMap<Setting, u64>) -> Result<(), ReplyError> {
     let Node { cluster, shards, .. } = node;
-    let concerns_shards = settings
-        .keys()
-        .any(|setting| !matches!(setting, Setting::PipelineOrder | Setting::RebuildAfterSeconds));
+    let concerns_shards = settings.keys().any(|setting| {
+        !matches!(setting, Setting::PipelineOrder | Setting::RebuildAfterSeconds | Setting::ScriptCacheSize)
+    });
     cluster.change(ClusterCommand::SetSettings(settings)).await?.map_err(internal)?;
     if concerns_shards {
         shards

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, RaftError};
-use rivermark_cluster::{Command, Outcome};
+use rivermark_cluster::{Command, Machine, Outcome};
 use rivermark_commands::Answer;
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
@@ -76,6 +76,14 @@ async fn propose_to(
     command: &Command,
     lease_retry_max: Duration,
 ) -> Result<Outcome, ProposeError> {
+    let outcome_if_done = || replica.with_machine(|machine: &Machine| machine.outcome_if_done(command));
+    // Without the barrier, this could be a former leader that has missed a later change.
+    if outcome_if_done().is_some()
+        && replica.read_barrier().await.is_ok()
+        && let Some(outcome) = outcome_if_done()
+    {
+        return Ok(outcome);
+    }
     let payload = Payload(command.encode());
     let deadline = Instant::now() + lease_retry_max;
     loop {

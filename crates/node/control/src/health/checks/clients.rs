@@ -8,6 +8,7 @@ use rivermark_inspect::status::Finding;
 use rivermark_output::human;
 use rivermark_server::clients::pubsub::Subscribers;
 use rivermark_server::clients::sentinel::Sentinel;
+use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::telemetry::Telemetry;
 use rivermark_wire::peer::NodeStatus;
 
@@ -17,8 +18,11 @@ const NOTIFICATION_PREFIXES: [&str; 5] =
 /// How many master names a hint lists.
 const NAMES_MAX: usize = 4;
 const REFUSED_COMMANDS: &str = "refused-commands";
+/// The hint about the cache of scripts comes when the loaded ones take this much of it.
+const CACHE_HINT_PERCENT: usize = 75;
 
 pub struct ClientHints {
+    cluster: Arc<ClusterHandle>,
     sentinel: Arc<Sentinel>,
     subscribers: Arc<Subscribers>,
     telemetry: Arc<Telemetry>,
@@ -27,18 +31,24 @@ pub struct ClientHints {
 }
 
 impl ClientHints {
-    pub fn new(sentinel: Arc<Sentinel>, subscribers: Arc<Subscribers>, telemetry: Arc<Telemetry>) -> Self {
-        let hints = Self { sentinel, subscribers, telemetry, logged: Mutex::default() };
+    pub fn new(
+        cluster: Arc<ClusterHandle>,
+        sentinel: Arc<Sentinel>,
+        subscribers: Arc<Subscribers>,
+        telemetry: Arc<Telemetry>,
+    ) -> Self {
+        let hints = Self { cluster, sentinel, subscribers, telemetry, logged: Mutex::default() };
         hints.check();
         hints
     }
 
     /// Returns the hints that apply now, and logs the first of each kind.
     pub fn check(&self) -> Vec<Finding> {
-        let hints: Vec<_> = [self.master_names(), self.notifications(), self.refused_commands()]
-            .into_iter()
-            .flatten()
-            .collect();
+        let hints: Vec<_> =
+            [self.master_names(), self.notifications(), self.refused_commands(), self.script_cache()]
+                .into_iter()
+                .flatten()
+                .collect();
         for Finding { kind, what, advice, .. } in &hints {
             if self.logged.lock().insert(kind.clone()) {
                 tracing::warn!(target: LOG_TARGET, advice, "{what}");
@@ -77,6 +87,18 @@ impl ClientHints {
         );
         let advice = "a library may hide the error, so check the programs that send them. CONFIG RESETSTAT on this node clears the counts";
         Some(Finding::new(REFUSED_COMMANDS, what, advice))
+    }
+
+    fn script_cache(&self) -> Option<Finding> {
+        let loaded = self.cluster.raft.with_metadata(|machine| machine.scripts().loaded_bytes())?;
+        let size = self.cluster.topology().settings().script_cache_bytes();
+        let what = format!(
+            "loaded scripts take {} of the {} in script-cache-size, and SCRIPT LOAD fails once they fill it",
+            human::bytes(loaded as u64),
+            human::bytes(size as u64)
+        );
+        let advice = "a program probably puts its data into the text of its scripts: let it pass arguments. SCRIPT FLUSH empties the cache";
+        (loaded * 100 >= size * CACHE_HINT_PERCENT).then(|| Finding::new("script-cache", what, advice))
     }
 
     fn notifications(&self) -> Option<Finding> {

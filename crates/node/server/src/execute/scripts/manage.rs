@@ -25,7 +25,9 @@ pub async fn execute(node: &Node, command: ScriptCommand) -> Result<Frame, Reply
         ScriptCommand::Flush => change(node, Command::FlushScripts).await,
         ScriptCommand::FlushLibraries => add(node, Vec::new(), true, false).await,
         ScriptCommand::Load(script) => {
-            check(node, &script).await?;
+            if node.scripts.get(&script.hash).is_none() {
+                check(node, &script).await?;
+            }
             node.scripts.store(&script, true).await?;
             Ok(Frame::Bulk(script.hash))
         }
