@@ -29,6 +29,9 @@ pub trait Blobs {
     fn index_bytes_max(&self) -> u64 {
         u64::MAX
     }
+
+    /// Reports that a long log entry is still being applied, so that the host does not take it for a stall.
+    fn note_progress(&self) {}
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -53,7 +53,7 @@ pub use properties::{CommandSpread, Fence, Slicing};
 pub use queue::{ClusterInfo, QueueCommand, QueueTable};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
 pub use role::{AssignedRole, NO_FOLLOWER, Role};
-pub use script::{Caller, Evaluated, ScriptCall};
+pub use script::{Caller, Evaluated, PackedWrites, ScriptCall};
 pub use settings::{ResetTime, Settings};
 pub use slice::{ReadProgress, Slice};
 pub use transaction::{Step, Transaction};
@@ -93,6 +93,8 @@ pub enum Command {
     MultiKey(Box<MultiKeyWrite>),
     Script(Box<ScriptCall>),
     Evaluated(Box<Evaluated>),
+    /// Among the writes of an [`Evaluated`].
+    Packed(PackedWrites),
     /// EVAL or EVALSHA of a lock script that release 0.4.0 knows.
     Lock(Box<Lock>),
     /// DEL and UNLINK. The outcome is how many of the keys existed.
@@ -191,6 +193,7 @@ wire_enum! {
         57 => Script(call),
         58 => Evaluated(evaluated),
         59 => SetRole(role),
+        60 => Packed(writes),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

@@ -153,7 +153,7 @@ impl Outcome {
 
     /// Whether the command was not applied because it has to wait for a move, or for a command before it.
     pub fn is_deferred(&self) -> bool {
-        matches!(self, Self::Rejected(Rejection::Reserved(_) | Rejection::Skipped))
+        matches!(self, Self::Rejected(rejection) if rejection.defers())
     }
 
     /// See [`Rejection::depends_on_load`].

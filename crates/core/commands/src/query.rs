@@ -135,6 +135,8 @@ pub enum Query {
     Importing,
     /// Has the leader decode a value, so that no write waits for that when the RESTORE of this payload follows.
     PrepareRestore(StreamKey, Bytes),
+    /// SCRIPT KILL. The host answers it, with 1 if it has ended a script.
+    KillScript,
 }
 
 wire_enum! {
@@ -186,5 +188,6 @@ wire_enum! {
         74 => Changes { after, seen },
         75 => Importing,
         76 => PrepareRestore(key, payload),
+        77 => KillScript,
     }
 }

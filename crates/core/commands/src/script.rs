@@ -1,5 +1,7 @@
 //! What requests, outcomes and the cluster's metadata say about scripts.
 
+use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+
 use bytes::Bytes;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
@@ -48,10 +50,60 @@ impl ScriptFlags {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ScriptLimits {
+    /// CPU time.
     pub time_ms: u64,
     pub memory_bytes: u64,
+}
+
+/// How far a script's limits grow while it works through existing data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Extension {
+    /// They are never below the base limits.
+    pub caps: ScriptLimits,
+    /// Changes whenever an operator sets a limit at the client's node.
+    pub revision: u64,
+}
+
+/// Lets SCRIPT KILL end the script that another thread runs.
+#[derive(Debug, Default)]
+pub struct KillSwitch(AtomicU8);
+
+impl KillSwitch {
+    const IDLE: u8 = 0;
+    const RUNNING: u8 = 1;
+    const KILLED: u8 = 2;
+    const CANCELLED: u8 = 3;
+
+    pub fn begin_script(&self) {
+        _ = self.0.compare_exchange(Self::IDLE, Self::RUNNING, SeqCst, SeqCst);
+    }
+
+    /// Ends this script and all later ones, because their batch will not be proposed.
+    pub fn cancel(&self) {
+        self.0.store(Self::CANCELLED, SeqCst);
+    }
+
+    pub fn is_cancelled(&self) -> bool {
+        self.0.load(SeqCst) == Self::CANCELLED
+    }
+
+    /// Returns whether a script was running. It then writes nothing, even if it was about to end.
+    pub fn kill(&self) -> bool {
+        self.0.compare_exchange(Self::RUNNING, Self::KILLED, SeqCst, SeqCst).is_ok()
+    }
+
+    pub fn must_stop(&self) -> bool {
+        self.0.load(SeqCst) >= Self::KILLED
+    }
+
+    /// Returns whether the script was killed or cancelled.
+    pub fn end_script(&self) -> bool {
+        let before =
+            self.0.fetch_update(SeqCst, SeqCst, |state| (state != Self::CANCELLED).then_some(Self::IDLE));
+        before != Ok(Self::RUNNING)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +169,7 @@ wire_enum! {
 wire_struct! {
     Script { hash, source }
     ScriptLimits { time_ms, memory_bytes }
+    Extension { caps, revision }
     ScriptOutcome { reply, report }
     ScriptReport { messages, counts, calls, log, colocated }
     Publish { is_for_shard, channel, payload }

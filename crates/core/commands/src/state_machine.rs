@@ -13,6 +13,7 @@ use crate::blobs::{BlobResult, Blobs, MissingBlob};
 use crate::codec::DecodeError;
 use crate::effect::Effect;
 use crate::preflight::Unreadable;
+use crate::script::KillSwitch;
 use crate::tally::Tally;
 use crate::tiered::Tiered;
 
@@ -167,7 +168,7 @@ pub struct MachineKind {
     pub blocks_of: fn(&Bytes) -> Option<Vec<BlobRef>>,
 }
 
-/// Runs scripts for a leader, which proposes their writes in their place.
+/// Runs the scripts of one shard for its leader, which proposes their writes in their place.
 pub trait ScriptRunner: Send + Sync {
     /// Whether the payload needs [`Self::evaluate`].
     fn has_scripts(&self, payload: &Bytes) -> bool;
@@ -182,5 +183,6 @@ pub trait ScriptRunner: Send + Sync {
         payload: &Bytes,
         unreadable: &Unreadable,
         blobs: &dyn Blobs,
+        kill_switch: &Arc<KillSwitch>,
     ) -> BlobResult<Bytes>;
 }

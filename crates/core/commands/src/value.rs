@@ -231,6 +231,18 @@ pub enum ValueOutcome {
 }
 
 impl ValueOutcome {
+    /// How many members it has. A field counts as one with its value.
+    pub fn members(&self) -> usize {
+        match self {
+            Self::Array(items) => items.len(),
+            Self::Set(items) | Self::Page { items, .. } => items.len(),
+            Self::Map(pairs) | Self::Pairs(pairs) => pairs.len(),
+            Self::Scored(members) => members.len(),
+            Self::Mixed(items) => items.iter().map(Self::members).sum(),
+            Self::Popped(_) | Self::Text(_) | Self::Score(_) | Self::Integer(_) | Self::Nil => 1,
+        }
+    }
+
     pub fn text_bytes(&self) -> usize {
         match self {
             Self::Array(items) => items.iter().flatten().map(Bytes::len).sum(),

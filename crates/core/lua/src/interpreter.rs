@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaString, Result, Table, Value, Variadic, VmState};
-use rivermark_commands::script::{FunctionInfo, Script, ScriptFlags, ScriptLimit, ScriptLimits};
+use rivermark_commands::script::{FunctionInfo, KillSwitch, Script, ScriptFlags, ScriptLimit, ScriptLimits};
 use rivermark_protocol::commands::scripts::sha1_hex;
 use rivermark_protocol::{Protocol, RedisVersion, Request};
 use rivermark_types::limits::SCRIPT_BYTES_MAX;
 use rivermark_types::number_text;
 
-use crate::limits::{Clock, Watchdog, with_stack};
+use crate::limits::{Allowance, Clocks, Watchdog, with_stack};
 use crate::number::number_of;
 use crate::replies::{ResultWriter, to_lua};
+use crate::timer::Timer;
 use crate::{header, json, msgpack, varargs};
 
 /// If compiled scripts and the variables of libraries take more than this, the interpreter starts afresh.
@@ -37,6 +39,9 @@ pub trait Host {
     fn is_allowed(&mut self, request: &Request) -> Option<bool>;
 
     fn log(&mut self, level: u8, message: &[u8]);
+
+    /// Is asked before the script begins, and after each command.
+    fn allowance(&self) -> Allowance;
 }
 
 /// The host has ended the script, and knows why.
@@ -52,7 +57,8 @@ pub struct Invocation<'a> {
     /// The protocol of the reply.
     pub protocol: Protocol,
     pub seed: u64,
-    pub limits: ScriptLimits,
+    /// The base limit on its CPU time, and the cap on that of its command.
+    pub time: (Duration, Duration),
 }
 
 pub struct Interpreter {
@@ -72,11 +78,20 @@ struct Sandbox {
 }
 
 impl Interpreter {
-    pub fn new(clock: Clock) -> Self {
-        Self { watchdog: Arc::new(Watchdog::new(clock)), sandbox: None }
+    pub fn new(clocks: Clocks) -> Self {
+        Self { watchdog: Arc::new(Watchdog::new(clocks)), sandbox: None }
     }
 
-    /// Returns the encoded reply, which is an error if the script has failed. It means nothing if the host has aborted the script.
+    /// The scripts that run from now on share one [`Timer`].
+    pub fn begin_command(&mut self, kill_switch: Arc<KillSwitch>) {
+        self.watchdog.begin_command(kill_switch);
+    }
+
+    pub fn timer(&self) -> Timer {
+        self.watchdog.timer()
+    }
+
+    /// Returns the encoded reply, which is an error if the script has failed. It means nothing if the script was aborted or killed.
     ///
     /// # Errors
     /// The script has exceeded a limit.
@@ -85,7 +100,8 @@ impl Interpreter {
         call: &Invocation<'_>,
         host: &mut dyn Host,
     ) -> std::result::Result<Bytes, ScriptLimit> {
-        let result = self.within(call.limits, |sandbox, watchdog| sandbox.run(call, host, watchdog))?;
+        let result =
+            self.within(call.time, host.allowance(), |sandbox, watchdog| sandbox.run(call, host, watchdog))?;
         Ok(result.unwrap_or_else(|message| format!("-ERR {}\r\n", message.replace(['\r', '\n'], " ")).into()))
     }
 
@@ -93,7 +109,7 @@ impl Interpreter {
     /// The script does not compile.
     pub fn check_script(&mut self, script: &Script, limits: ScriptLimits) -> std::result::Result<(), String> {
         header::script_flags(&script.source)?;
-        let compiled = self.within(limits, |sandbox, _| sandbox.script(script).map(drop));
+        let compiled = self.alone(limits, |sandbox, _| sandbox.script(script).map(drop));
         compiled.unwrap_or_else(|_| Err("Error compiling script: it exceeds script-max-memory".into()))
     }
 
@@ -106,25 +122,38 @@ impl Interpreter {
         library: &Script,
         limits: ScriptLimits,
     ) -> std::result::Result<Vec<FunctionInfo>, String> {
-        match self.within(limits, |sandbox, _| describe(&sandbox.library(library)?)) {
+        match self.alone(limits, |sandbox, _| describe(&sandbox.library(library)?)) {
             Ok(functions) => functions,
             Err(ScriptLimit::Time) => Err("FUNCTION LOAD timeout".into()),
             Err(_) => Err("Error registering functions: the library exceeds script-max-memory".into()),
         }
     }
 
-    fn within<T>(
+    /// For work that is a command of its own, and has no extension.
+    fn alone<T>(
         &mut self,
         limits: ScriptLimits,
+        work: impl FnOnce(&mut Sandbox, &Watchdog) -> Result<T>,
+    ) -> std::result::Result<std::result::Result<T, String>, ScriptLimit> {
+        self.begin_command(Arc::default());
+        let time = Duration::from_millis(limits.time_ms);
+        let allowance =
+            Allowance { earned: Duration::ZERO, memory_bytes: limits.memory_bytes as usize, reply_bytes: 0 };
+        self.within((time, time), allowance, work)
+    }
+
+    fn within<T>(
+        &mut self,
+        (base, cap): (Duration, Duration),
+        allowance: Allowance,
         work: impl FnOnce(&mut Sandbox, &Watchdog) -> Result<T>,
     ) -> std::result::Result<std::result::Result<T, String>, ScriptLimit> {
         let watchdog = &self.watchdog;
         let sandbox =
             self.sandbox.get_or_insert_with(|| Sandbox::new(watchdog).expect("the sandbox is valid Lua"));
-        watchdog.start(limits);
-        let bytes_max = sandbox.lua.used_memory().saturating_add(limits.memory_bytes as usize);
+        watchdog.begin_script(&sandbox.lua, base, cap);
         let result =
-            sandbox.lua.set_memory_limit(bytes_max).and_then(|_| with_stack(|| work(sandbox, watchdog)));
+            watchdog.allow(&sandbox.lua, allowance).and_then(|()| with_stack(|| work(sandbox, watchdog)));
         let lacks_memory = matches!(result.as_ref().map_err(root_cause), Err(Error::MemoryError(_)));
         let exceeded = watchdog.take_exceeded().or(lacks_memory.then_some(ScriptLimit::Memory));
         if exceeded.is_some() || sandbox.keeps_too_much() {
@@ -149,7 +178,10 @@ impl Sandbox {
             exports = lua.load(source).set_name("=sandbox").call((&native, exports))?;
         }
         let watchdog = Arc::clone(watchdog);
-        lua.set_interrupt(move |_| watchdog.check().map(|()| VmState::Continue));
+        lua.set_interrupt(move |lua| {
+            watchdog.check()?;
+            watchdog.check_memory(lua, 0).map(|()| VmState::Continue)
+        });
         Ok(Self {
             lua,
             run: exports.raw_get("run")?,
@@ -268,6 +300,8 @@ fn ask_host(
             let protocol = if operation == CALL_WITH_RESP2 { Protocol::Resp2 } else { Protocol::Resp3 };
             reply.clear();
             host.call(&Request::from_arguments(texts), protocol, reply).map_err(|Aborted| watchdog.stop())?;
+            watchdog.allow(lua, host.allowance())?;
+            watchdog.check_memory(lua, reply.len())?;
             to_lua(lua, &mut &reply[..])
         }
         _ => {
@@ -335,7 +369,7 @@ fn native_functions(lua: &Lua, shared: &Arc<Watchdog>) -> Result<Table> {
     native.set("load", lua.create_function(load)?)?;
 
     let watchdog = Arc::clone(shared);
-    native.set("clock", lua.create_function(move |_, ()| Ok((watchdog.clock)().as_secs_f64()))?)?;
+    native.set("clock", lua.create_function(move |_, ()| Ok((watchdog.clocks.elapsed)().as_secs_f64()))?)?;
 
     let watchdog = Arc::clone(shared);
     native.set(

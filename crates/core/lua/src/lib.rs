@@ -12,8 +12,10 @@ mod number;
 mod replies;
 #[cfg(test)]
 mod tests;
+mod timer;
 mod varargs;
 
 pub use crate::header::{library_name, script_flags};
 pub use crate::interpreter::{Aborted, Host, Interpreter, Invocation};
-pub use crate::limits::{Clock, with_stack};
+pub use crate::limits::{Allowance, Clock, Clocks, with_stack};
+pub use crate::timer::Timer;

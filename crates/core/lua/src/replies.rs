@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use mlua::{IntoLua, Lua, Result, Table, Value};
 use rivermark_commands::script::ScriptLimit;
 use rivermark_protocol::{Protocol, ReplyWriter};
-use rivermark_types::limits::{SCRIPT_OUTPUT_BYTES_MAX, SCRIPT_REPLY_DEPTH_MAX};
+use rivermark_types::limits::SCRIPT_REPLY_DEPTH_MAX;
 use rivermark_types::number_text;
 
 use crate::limits::Watchdog;
@@ -82,11 +82,7 @@ impl ResultWriter<'_> {
             (_, Some(number)) => self.writer().integer(number as i64),
             _ => self.writer().null(),
         }
-        if self.out.len() > SCRIPT_OUTPUT_BYTES_MAX {
-            Err(self.watchdog.exceed(ScriptLimit::Output))
-        } else {
-            Ok(())
-        }
+        self.watchdog.check_reply(self.out.len())
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {

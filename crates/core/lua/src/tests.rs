@@ -8,12 +8,12 @@ use rivermark_protocol::commands::scripts::sha1_hex;
 use rivermark_protocol::{Protocol, Request};
 use rivermark_types::limits::{SCRIPT_OUTPUT_BYTES_MAX, SCRIPT_REPLY_DEPTH_MAX};
 
-use crate::{Aborted, Host, Interpreter, Invocation};
+use crate::{Aborted, Allowance, Clock, Clocks, Host, Interpreter, Invocation};
 
 const AMPLE: ScriptLimits = ScriptLimits { time_ms: 60_000, memory_bytes: 64 << 20 };
 
 /// Aborts the script at its first call.
-struct Refusing;
+struct Refusing(ScriptLimits);
 
 impl Host for Refusing {
     fn call(&mut self, _: &Request, _: Protocol, _: &mut BytesMut) -> Result<(), Aborted> {
@@ -25,11 +25,20 @@ impl Host for Refusing {
     }
 
     fn log(&mut self, _: u8, _: &[u8]) {}
+
+    fn allowance(&self) -> Allowance {
+        Allowance {
+            earned: Duration::ZERO,
+            memory_bytes: self.0.memory_bytes as usize,
+            reply_bytes: SCRIPT_OUTPUT_BYTES_MAX,
+        }
+    }
 }
 
 fn interpreter() -> Interpreter {
     let start = Instant::now();
-    Interpreter::new(Arc::new(move || start.elapsed()))
+    let clock: Clock = Arc::new(move || start.elapsed());
+    Interpreter::new(Clocks { elapsed: Arc::clone(&clock), cpu: clock })
 }
 
 fn run_in(
@@ -47,9 +56,10 @@ fn run_in(
         arguments: vec![argument],
         protocol: Protocol::Resp2,
         seed: 1,
-        limits,
+        time: (Duration::from_millis(limits.time_ms), Duration::from_millis(limits.time_ms)),
     };
-    interpreter.run(&call, &mut Refusing).map(|reply| String::from_utf8_lossy(&reply).into_owned())
+    interpreter.begin_command(Arc::default());
+    interpreter.run(&call, &mut Refusing(limits)).map(|reply| String::from_utf8_lossy(&reply).into_owned())
 }
 
 fn run(source: &str, limits: ScriptLimits) -> Result<String, ScriptLimit> {
@@ -91,13 +101,25 @@ fn no_script_exceeds_its_memory() {
 }
 
 #[test]
+fn garbage_does_not_count_as_memory() {
+    let source = "local kept, piece = {}, string.rep('x', 1e5)
+        for n = 1, ARGV[1] do kept[n] = piece .. n end
+        local function litter() for n = 1, 200 do local _ = piece .. 'passing' .. n end end
+        litter() coroutine.wrap(litter)() return #kept";
+    let limits = ScriptLimits { memory_bytes: 4 << 20, ..AMPLE };
+    let results = ["38", "48"].map(|kept| run_in(&mut interpreter(), source, kept.as_bytes(), limits));
+    assert_eq!(results, [Ok(":38\r\n".to_owned()), Err(ScriptLimit::Memory)]);
+}
+
+#[test]
 fn the_bindings_do_not_panic_at_the_memory_limit() {
     // Each level holds references, whose stack must grow. The ballast decides at which of them the memory ends.
     let source = "local t = {} for i = 1, 990 do t = setmetatable({t}, {}) end
         local ballast = string.rep('x', ARGV[1]) return #cjson.encode(t) + #ballast";
     let limits = ScriptLimits { memory_bytes: 256 << 10, ..AMPLE };
     let results = Vec::from_iter(
-        (0..40).map(|step| run_in(&mut interpreter(), source, (step * 8192).to_string().as_bytes(), limits)),
+        (0..40)
+            .map(|step| run_in(&mut interpreter(), source, (step * 12_288).to_string().as_bytes(), limits)),
     );
     assert!(results[0].is_ok() && results[39] == Err(ScriptLimit::Memory), "{results:?}");
 }

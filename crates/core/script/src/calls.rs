@@ -7,7 +7,7 @@ use rivermark_commands::outcome::{KeyType, ScanPage};
 use rivermark_commands::query::Scan;
 use rivermark_commands::script::{CallCount, Publish, ScriptLimit, ScriptReport, TracedCall};
 use rivermark_commands::{Command, Outcome, Query};
-use rivermark_lua::{Aborted, Clock, Host};
+use rivermark_lua::{Aborted, Allowance, Clock, Host};
 use rivermark_protocol::commands::parsed::{ConnectionCommand, KeyspaceScan, NodeCommand, ScanRequest};
 use rivermark_protocol::commands::{CommandFlags, resolve, table};
 use rivermark_protocol::reply::write_outcome;
@@ -15,9 +15,11 @@ use rivermark_protocol::{
     CommandSpec, Frame, Parsed, Protocol, RedisVersion, ReplyError, ReplyWriter, Request,
 };
 use rivermark_request::{Authorised, Caller, Prepared};
-use rivermark_stream::scripts::{Abort, ScriptShard};
+use rivermark_stream::scripts::{Abort, Earned, ScriptShard};
 use rivermark_types::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, KeyPosition, Random, StreamKey};
+
+use crate::extension::time_for;
 
 /// Calls and lines of the log are reported until they take this much, because they enter the shard's log.
 const TRACED_BYTES_MAX: usize = 256 * 1024;
@@ -95,6 +97,11 @@ impl Host for Calls<'_, '_, '_> {
         if self.reserve_trace(ITEM_BYTES + message.len()) {
             self.report.log.push((level, Bytes::copy_from_slice(message)));
         }
+    }
+
+    fn allowance(&self) -> Allowance {
+        let Earned { work_bytes, memory_bytes, reply_bytes } = self.shard.earned();
+        Allowance { earned: time_for(work_bytes), memory_bytes, reply_bytes }
     }
 }
 

@@ -4,9 +4,14 @@
 //! two: it takes each call of a script through `rivermark_request`, as a connection would, and encodes its reply.
 
 mod calls;
+mod extension;
+mod refusal;
+#[cfg(test)]
+mod tests;
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,38 +19,80 @@ use bytes::Bytes;
 use rivermark_acl::Permissions;
 use rivermark_cluster::User;
 use rivermark_commands::command::ScriptCall;
-use rivermark_commands::script::{ScriptLimit, ScriptLimits, ScriptOutcome};
-use rivermark_commands::{Batch, BlobResult, Blobs, Outcome, Part, ScriptRunner, StateMachine, Unreadable};
-use rivermark_lua::{Clock, Interpreter, Invocation};
+use rivermark_commands::script::{KillSwitch, ScriptLimit, ScriptOutcome};
+use rivermark_commands::{
+    Batch, BlobResult, Blobs, Outcome, Part, Rejection, ScriptRunner, StateMachine, Unreadable,
+};
+pub use rivermark_lua::{Clock, Clocks};
+use rivermark_lua::{Interpreter, Invocation};
 use rivermark_protocol::Protocol;
 use rivermark_stream::Machine;
-use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard};
+use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard, SizeLimits};
+use rivermark_types::StreamKey;
 
 use crate::calls::Calls;
+use crate::extension::{Grant, ScriptId, Shortage, Withheld};
+pub use crate::refusal::{Cause, Refusal};
 
 /// After this time no further script of a batch begins, so that the others get their replies.
 const BATCH_TIME_TARGET: Duration = Duration::from_millis(100);
 
 const CACHED_USERS_MAX: usize = 256;
+/// How much of a name a [`Refusal`] has.
+const REPORTED_NAME_BYTES_MAX: usize = 128;
 
 /// The interpreters of a node. It has as many as shards have ever run scripts at the same time.
 pub struct Runner {
-    clock: Clock,
+    clocks: Clocks,
     idle: Mutex<Vec<Worker>>,
+    withheld: Mutex<Withheld>,
+    /// The memory that the machine had left a moment ago.
+    spare_bytes: AtomicUsize,
+    on_refusal: Box<dyn Fn(Refusal) + Send + Sync>,
 }
 
 struct Worker {
     interpreter: Interpreter,
     /// By their encoding.
     permissions: BTreeMap<Bytes, Permissions>,
-    clock: Clock,
-    batch_began: Duration,
-    command_began: Duration,
+}
+
+struct ShardRunner {
+    runner: Arc<Runner>,
+    shortage: Mutex<Shortage>,
+}
+
+/// Runs the scripts of one batch.
+struct BatchRun<'a> {
+    shard: &'a ShardRunner,
+    worker: &'a mut Worker,
+    kill_switch: &'a Arc<KillSwitch>,
+    began: Duration,
+    /// The last script of the current command that has run.
+    last: Option<LastScript>,
+}
+
+struct LastScript {
+    id: ScriptId,
+    first_key: Option<StreamKey>,
+    grant: Grant,
+    /// The limit on its memory when it ended.
+    memory_bytes: u64,
 }
 
 impl Runner {
-    pub fn new(clock: Clock) -> Self {
-        Self { clock, idle: Mutex::default() }
+    pub fn new(clocks: Clocks, on_refusal: Box<dyn Fn(Refusal) + Send + Sync>) -> Self {
+        let spare_bytes = AtomicUsize::new(usize::MAX);
+        Self { clocks, idle: Mutex::default(), withheld: Mutex::default(), spare_bytes, on_refusal }
+    }
+
+    pub fn for_shard(self: &Arc<Self>) -> Arc<dyn ScriptRunner> {
+        Arc::new(ShardRunner { runner: Arc::clone(self), shortage: Mutex::default() })
+    }
+
+    /// Limits are extended only as far as the machine's memory allows.
+    pub fn set_spare_memory(&self, bytes: u64) {
+        self.spare_bytes.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
     }
 
     pub fn with_interpreter<T>(&self, work: impl FnOnce(&mut Interpreter) -> T) -> T {
@@ -55,21 +102,21 @@ impl Runner {
     fn with_worker<T>(&self, work: impl FnOnce(&mut Worker) -> T) -> T {
         let idle = self.idle.lock().expect("no holder panics").pop();
         let mut worker = idle.unwrap_or_else(|| Worker {
-            interpreter: Interpreter::new(Arc::clone(&self.clock)),
+            interpreter: Interpreter::new(self.clocks.clone()),
             permissions: BTreeMap::new(),
-            clock: Arc::clone(&self.clock),
-            batch_began: Duration::ZERO,
-            command_began: Duration::ZERO,
         });
-        worker.batch_began = (self.clock)();
         // The scripts of a batch share one stack.
         let result = rivermark_lua::with_stack(|| work(&mut worker));
         self.idle.lock().expect("no holder panics").push(worker);
         result
     }
+
+    fn now(&self) -> Duration {
+        (self.clocks.elapsed)()
+    }
 }
 
-impl ScriptRunner for Runner {
+impl ScriptRunner for ShardRunner {
     fn has_scripts(&self, payload: &Bytes) -> bool {
         let has_any =
             |batch: Batch| batch.parts.iter().flat_map(Part::iter).flatten().any(|it| it.has_script());
@@ -82,21 +129,50 @@ impl ScriptRunner for Runner {
         payload: &Bytes,
         unreadable: &Unreadable,
         blobs: &dyn Blobs,
+        kill_switch: &Arc<KillSwitch>,
     ) -> BlobResult<Bytes> {
         let machine: &Machine =
             (machine as &dyn Any).downcast_ref().expect("only stream shards have scripts");
         let batch = Batch::decode(payload).expect("the payload has scripts");
-        Ok(self.with_worker(|worker| scripts::evaluate(machine, &batch, unreadable, blobs, worker))?.encode())
+        let evaluated = self.runner.with_worker(|worker| {
+            let run =
+                &mut BatchRun { shard: self, worker, kill_switch, began: self.runner.now(), last: None };
+            scripts::evaluate(machine, &batch, unreadable, blobs, run)
+        });
+        Ok(evaluated?.encode())
     }
 }
 
-impl Interpret for Worker {
+impl ShardRunner {
+    /// Decides on the limits of a script, and gives the shard those that it enforces.
+    fn grant(&self, id: &ScriptId, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Grant {
+        let runner = &self.runner;
+        let now = runner.now();
+        let shortage = shard.shortage();
+        let is_withheld = runner.withheld.lock().expect("no holder panics").contains(id, now);
+        // It may be a follower that is short of memory.
+        let spare_bytes =
+            if shortage == Some(Rejection::MemoryShort) { 0 } else { runner.spare_bytes.load(Relaxed) };
+        let grant = Grant::new(call.limits, call.extension, is_withheld, spare_bytes);
+        let mut known = self.shortage.lock().expect("no holder panics");
+        shard.set_limits(SizeLimits {
+            memory_bytes: (grant.base.memory_bytes as usize, grant.caps.memory_bytes as usize),
+            output_bytes: grant.output_bytes,
+            stored_bytes_when_short: known.stored_bytes_max(shortage.is_some(), shard.stored_bytes(), now),
+        });
+        grant
+    }
+}
+
+impl Interpret for BatchRun<'_> {
+    fn begin_command(&mut self) {
+        self.last = None;
+        self.worker.interpreter.begin_command(Arc::clone(self.kill_switch));
+    }
+
     fn run(&mut self, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Result<Outcome, Abort> {
-        let now = (self.clock)();
-        if shard.is_first_script() {
-            self.command_began = now;
-        }
-        let used_ms = now.saturating_sub(self.command_began).as_millis() as u64;
+        let id = ScriptId::of(call);
+        let grant = self.shard.grant(&id, call, shard);
         let invocation = Invocation {
             script: &call.script,
             function: call.function.as_deref(),
@@ -104,22 +180,58 @@ impl Interpret for Worker {
             arguments: call.arguments.iter().map(|argument| &argument[..]).collect(),
             protocol: if call.caller.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
             seed: call.seed,
-            limits: ScriptLimits {
-                time_ms: call.limits.time_ms.checked_sub(used_ms).ok_or(ScriptLimit::Time)?,
-                ..call.limits
-            },
+            time: (Duration::from_millis(grant.base.time_ms), Duration::from_millis(grant.caps.time_ms)),
         };
-        let permissions =
-            call.caller.user.as_ref().map(|(_, encoded)| permissions_of(&mut self.permissions, encoded));
-        let mut calls = Calls::new(call, shard, permissions, &self.clock);
-        let reply = self.interpreter.run(&invocation, &mut calls);
-        let report = calls.finish()?;
-        Ok(Outcome::Script(Box::new(ScriptOutcome { reply: reply?, report })))
+        let Worker { interpreter, permissions } = self.worker;
+        let permissions = call.caller.user.as_ref().map(|(_, encoded)| permissions_of(permissions, encoded));
+        let mut calls = Calls::new(call, shard, permissions, &self.shard.runner.clocks.elapsed);
+        self.kill_switch.begin_script();
+        let reply = interpreter.run(&invocation, &mut calls);
+        let is_killed = self.kill_switch.end_script();
+        let report = calls.finish();
+        let memory_bytes = shard.earned().memory_bytes as u64;
+        self.last = Some(LastScript { id, first_key: call.keys.first().cloned(), grant, memory_bytes });
+        if is_killed {
+            let known_to_router = if call.extension.is_some() {
+                Abort::Refused(Rejection::ScriptKilled)
+            } else {
+                ScriptLimit::Time.into()
+            };
+            return Err(known_to_router);
+        }
+        Ok(Outcome::Script(Box::new(ScriptOutcome { report: report?, reply: reply? })))
+    }
+
+    fn refuse(&mut self, rejection: Rejection) -> Rejection {
+        let runner = &self.shard.runner;
+        let Some(LastScript { id, first_key, grant, memory_bytes }) = self.last.take() else {
+            return rejection;
+        };
+        if rejection.defers() || self.kill_switch.is_cancelled() {
+            return rejection;
+        }
+        let (rejection, has_wasted_extension) =
+            grant.judge(rejection, self.worker.interpreter.timer(), memory_bytes);
+        if has_wasted_extension {
+            runner.withheld.lock().expect("no holder panics").insert(&id, runner.now());
+        }
+        if let Some(cause) = Cause::of(&rejection) {
+            let script = match &id.function {
+                Some(name) => format!("function {}", reported(name)),
+                None => format!("script {}", reported(&id.hash)),
+            };
+            (runner.on_refusal)(Refusal { script, key: first_key.map(|key| reported(key.name())), cause });
+        }
+        rejection
     }
 
     fn has_time(&self) -> bool {
-        (self.clock)() < self.batch_began + BATCH_TIME_TARGET
+        self.shard.runner.now() < self.began + BATCH_TIME_TARGET
     }
+}
+
+fn reported(name: &[u8]) -> String {
+    name[..name.len().min(REPORTED_NAME_BYTES_MAX)].escape_ascii().to_string()
 }
 
 /// A user whose rules this release does not know may do nothing.

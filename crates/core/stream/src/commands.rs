@@ -32,7 +32,7 @@ use rivermark_commands::command::{Command, Route, Settings, Slice};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_commands::{BlobResult, Tally, table};
 use rivermark_types::limits::{
-    DATABASES, KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, SLICE_ENTRIES,
+    DATABASES, KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, LIGHT_STEPS_MAX, SLICE_ENTRIES,
 };
 use rivermark_types::{BlobId, DatabaseIndex, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
 
@@ -294,6 +294,7 @@ table! {
         // Only a message of another shard could bring one here, and no router posts such a message.
         Command::Script(_) => Ok(Outcome::Rejected(Rejection::ScriptCrossesShards { first_key: None })), 1, ();
         Command::Evaluated(it) => evaluated::apply(change, it), evaluated::steps(view, it), evaluated::access(view, accesses, it);
+        Command::Packed(it) => evaluated::apply_packed(change, it), LIGHT_STEPS_MAX + 1, accesses.is_unknown = true;
         Command::Lock(it) => Ok(value::lock::apply(change, it).unwrap_or_else(Outcome::Rejected)), it.keys.len() as u64, ();
         Command::Rename(it) => Ok(rename::rename(change, it)), 1, accesses.replaced.push(&it.to);
         Command::Copy(it) => Ok(rename::copy(change, it)), 1, accesses.replaced.push(&it.to);

@@ -76,6 +76,8 @@ impl Script {
             // A transaction's steps follow.
         } else if let Command::Evaluated(script) = command {
             steps.extend(script.writes.into_iter().map(Step::Command));
+        } else if let Command::Packed(writes) = command {
+            return writes.iter().try_for_each(|write| self.push(write?));
         } else if command.has_script() {
             // No replica applies it, and its router has sent it again.
         } else if let Some(line) = values::line(&command, self.stamp) {

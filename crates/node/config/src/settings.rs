@@ -193,10 +193,17 @@ settings! {
     /// How many bytes of replies and messages all clients together may leave unread; 0: no limit.
     /// Above that, large reads wait for their turn, and clients that have stopped reading are disconnected.
     "maxmemory-clients" maxmemory_clients: Live<u64> = Live::new(64 << 20), unit(Unit::Bytes);
-    /// A script of this node's clients that runs longer fails, and writes nothing. The other writes of its shard wait meanwhile.
-    "script-timeout-ms" script_timeout_ms: Live<u64> = Live::new(1000), min(10), max(5000), unit(Unit::Milliseconds);
+    /// The CPU time after which a script of this node's clients fails, and writes nothing. The other writes of its shard wait meanwhile.
+    /// From 1000 on, it is extended while the script works through existing data.
+    "script-timeout-ms" script_timeout_ms: Live<u64> = Live::new(limits::SCRIPT_MS_DEFAULT), min(10), max(5000), unit(Unit::Milliseconds);
+    /// How far `script-timeout-ms` is extended, for a script or for all scripts of a transaction.
+    "script-extended-timeout-ms" script_extended_timeout_ms: Live<u64> = Live::new(60_000), max(600_000), unit(Unit::Milliseconds);
     /// A script of this node's clients that needs more memory, or stores more, fails and writes nothing.
-    "script-max-memory" script_max_memory: Live<u64> = Live::new(64 << 20), min(1 << 20), max(1 << 30), unit(Unit::Bytes);
+    /// From 64 MiB on, it is extended by four times the existing data that the script reads or removes.
+    "script-max-memory" script_max_memory: Live<u64> = Live::new(limits::SCRIPT_MEMORY_BYTES_DEFAULT), min(1 << 20), max(1 << 30),
+        unit(Unit::Bytes);
+    /// How far `script-max-memory` is extended.
+    "script-extended-max-memory" script_extended_max_memory: Live<u64> = Live::new(256 << 20), max(4 << 30), unit(Unit::Bytes);
     /// The longest bulk string in a request, in bytes.
     "proto-max-bulk-len" proto_max_bulk_len: Live<usize> = Live::new(limits::REQUEST_BULK_BYTES_MAX), unit(Unit::Bytes),
         min(1024), max(limits::REQUEST_BULK_BYTES_MAX as u64);

@@ -87,6 +87,7 @@ impl Node {
                 Arc::clone(&sentinel),
                 Arc::clone(pubsub.subscribers()),
                 Arc::clone(&telemetry),
+                Arc::clone(shard_clients.counters()),
             ),
             Arc::clone(&disk),
         ));

@@ -96,6 +96,8 @@ mod tests;
 const APPLIER_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// If a leader has not heard from a majority for longer than this, another leader may have been elected.
 const QUORUM_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+/// No script begins after the first half of this time in its batch, so SCRIPT KILL never meets an ordinary one.
+const KILLABLE_AFTER: Duration = Duration::from_millis(200);
 
 /// A shard's replica on this node.
 pub struct Replica {
@@ -268,6 +270,14 @@ impl Replica {
     /// The parts that were submitted and have no outcome yet, or none if they have more commands or bytes than this.
     pub fn unanswered_parts(&self, commands_max: u32, bytes_max: usize) -> Vec<EncodedPart> {
         self.proposals.unanswered(commands_max, bytes_max)
+    }
+
+    /// Ends a long script, and returns whether there was one.
+    pub fn kill_script(&self) -> bool {
+        let running = self.proposals.running_scripts.lock();
+        running
+            .as_ref()
+            .is_some_and(|(since, kill_switch)| since.elapsed() >= KILLABLE_AFTER && kill_switch.kill())
     }
 
     /// So many commands are about to be submitted, and should share a log entry with the parts that wait.
@@ -640,6 +650,7 @@ impl Replica {
             (metrics.local_committed.map(|id| id.index), metrics.last_log_index)
         };
         let work = match () {
+            () if self.history.is_advancing() => None,
             () if self.cell.awaits_write_out.load(Ordering::Relaxed) => Some(Work::WriteOut),
             () if committed >= Some(applied_next) => Some(Work::Apply),
             () if !self.is_leader() => None,

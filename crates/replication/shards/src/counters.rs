@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 use rivermark_commands::Tally;
 use rivermark_types::ShardId;
 
+use crate::refused_scripts::RefusedScripts;
+
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -63,6 +65,7 @@ impl InfoCounter {
 /// Totals for all shards since the node started.
 #[derive(Debug, Default)]
 pub struct Counters {
+    pub refused_scripts: RefusedScripts,
     /// Commands that callers submitted.
     pub commands: Counter,
     /// Parts that were sent to leaders, including repeated ones.
@@ -109,5 +112,6 @@ impl Counters {
     /// CONFIG RESETSTAT.
     pub fn reset(&self) {
         [&self.key_hits, &self.key_misses, &self.expired_keys].into_iter().for_each(InfoCounter::reset);
+        self.refused_scripts.forget_recent();
     }
 }

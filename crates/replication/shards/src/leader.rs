@@ -23,12 +23,14 @@ use rivermark_commands::{
     Command, Effect, Outcome, Part, PartBuilder, Query, Rejection, ScriptRunner, Tally,
 };
 use rivermark_raft::{
-    EffectSink, EncodedPart, FollowerVote, LostEntries, ProposeError, RaftNode, ReadError, Replica,
+    EffectSink, EncodedPart, FollowerVote, Leadership, LostEntries, ProposeError, RaftNode, ReadError,
+    Replica, is_offloading_disabled,
 };
-use rivermark_script::Runner;
+use rivermark_script::{Clock, Clocks, Runner};
 use rivermark_stream::Machine;
 use rivermark_stream::damage;
 use rivermark_types::{NodeId, SessionId, ShardId};
+use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -62,9 +64,10 @@ pub struct ShardHost {
 impl ShardHost {
     /// The host leads nothing until [`Self::attach`].
     pub fn new(counters: Arc<Counters>) -> Arc<Self> {
-        let started = Instant::now();
+        let counting = Arc::clone(&counters);
+        let on_refusal = Box::new(move |refusal| counting.refused_scripts.record(refusal));
         Arc::new(Self {
-            scripts: Arc::new(Runner::new(Arc::new(move || started.elapsed()))),
+            scripts: Arc::new(Runner::new(script_clocks(), on_refusal)),
             node: OnceLock::new(),
             links: OnceLock::new(),
             waiters_by_shard: RwLock::default(),
@@ -125,6 +128,13 @@ impl ShardHost {
         replica_of(&*self.node()?, shard)
     }
 
+    /// For questions about what this node does as the leader, which need no read barrier.
+    fn led_replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
+        let replica = self.replica(shard)?;
+        let Leadership { is_local_leader, leader, .. } = *replica.leadership().borrow();
+        if is_local_leader { Ok(replica) } else { Err(Refusal::NotLeader { leader }) }
+    }
+
     /// The waiters of a replica. A replica that was removed and added again gets a new set.
     fn waiters(&self, replica: &Arc<Replica>) -> Arc<LeaderWaiters> {
         let of_replica = |waiters: &&Arc<LeaderWaiters>| waiters.is_of(replica);
@@ -139,6 +149,15 @@ impl ShardHost {
         waiters_by_shard.insert(replica.shard(), Arc::clone(&waiters));
         waiters
     }
+}
+
+fn script_clocks() -> Clocks {
+    let started = Instant::now();
+    let elapsed: Clock = Arc::new(move || started.elapsed());
+    let of_thread = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    // A simulation must not depend on its machine.
+    let cpu = if is_offloading_disabled() { Arc::clone(&elapsed) } else { Arc::new(of_thread) };
+    Clocks { elapsed, cpu }
 }
 
 fn replica_of(node: &RaftNode, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
@@ -230,6 +249,11 @@ impl LeaderEndpoint for ShardHost {
         vote: Option<FollowerVote>,
         _: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
+        if let [Query::KillScript] = *queries {
+            let killed =
+                self.led_replica(shard).map(|replica| vec![Outcome::Integer(replica.kill_script().into())]);
+            return Box::pin(std::future::ready(killed));
+        }
         let counters = Arc::clone(&self.counters);
         let links = self.links.get().and_then(Weak::upgrade);
         let lacks_memory = self.lacks_memory_for(&queries);
@@ -323,7 +347,7 @@ impl EffectSink for ShardHost {
     }
 
     fn script_runner(&self) -> Option<Arc<dyn ScriptRunner>> {
-        Some(Arc::clone(&self.scripts) as _)
+        Some(self.scripts.for_shard())
     }
 }
 

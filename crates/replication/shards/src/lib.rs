@@ -20,6 +20,7 @@ pub mod counters;
 mod endpoint;
 mod leader;
 pub mod link;
+mod refused_scripts;
 mod wiring;
 
 pub use blocking::local_waiters::{LocalWaiter, LocalWaiters};
@@ -36,6 +37,8 @@ pub use leader::local_read::LocalRead;
 pub use leader::{ShardHost, stored_by};
 pub use link::peer::PeerService;
 pub use link::{Links, PeerLink};
+pub use refused_scripts::RefusedScripts;
+pub use rivermark_script::{Cause as RefusalCause, Refusal as ScriptRefusal};
 
 #[cfg(test)]
 mod tests;

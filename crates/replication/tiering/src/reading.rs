@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -24,8 +25,21 @@ const READS_AT_ONCE: usize = 16;
 /// A thread reads at least this many blobs, because neighbours share a frame and waking a thread costs as much as reading one.
 const BLOBS_PER_THREAD_MIN: usize = 64;
 const RANGES_NAMED_MAX: usize = 10;
+/// A long log entry reports its progress far more often than this.
+const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+impl ReplicaHistory {
+    /// Whether a long log entry is being applied, and advances.
+    pub fn is_advancing(&self) -> bool {
+        self.progress_at.lock().is_some_and(|at| at.elapsed() < PROGRESS_INTERVAL_MAX)
+    }
+}
 
 impl Blobs for ReplicaHistory {
+    fn note_progress(&self) {
+        *self.progress_at.lock() = Some(Instant::now());
+    }
+
     fn cached(&self, blob: BlobRef) -> Option<Bytes> {
         self.files.cached(blob)
     }
@@ -194,6 +208,10 @@ impl Blobs for PinnedBlobs {
 
     fn index_bytes_max(&self) -> u64 {
         self.history.index_bytes_max()
+    }
+
+    fn note_progress(&self) {
+        self.history.note_progress();
     }
 }
 

@@ -82,4 +82,8 @@ impl Blobs for CopyingBlobs<'_> {
     fn index_bytes_max(&self) -> u64 {
         self.source.index_bytes_max()
     }
+
+    fn note_progress(&self) {
+        self.history.note_progress();
+    }
 }

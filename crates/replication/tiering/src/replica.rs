@@ -98,6 +98,8 @@ pub struct ReplicaHistory {
     pub is_starting: AtomicBool,
     /// The last blob of the latest snapshot that was begun.
     pub(crate) last_in_snapshot: AtomicU64,
+    /// When a long log entry has last reported that it is still being applied.
+    pub(crate) progress_at: Mutex<Option<Instant>>,
     /// The machine's fresh bytes, as included in the node's total.
     pub(crate) fresh_bytes: AtomicU64,
     pub(crate) state: Mutex<State>,
@@ -218,6 +220,7 @@ impl ReplicaHistory {
             last_source: Default::default(),
             is_starting,
             last_in_snapshot: AtomicU64::default(),
+            progress_at: Mutex::default(),
             fresh_bytes: Default::default(),
             state,
         });

@@ -70,9 +70,22 @@ impl Options {
         Ok(())
     }
 
-    /// The largest payload of an entry. A quarter of each segment stays free for the shards' hard states.
+    /// The largest payload of an entry. A quarter of each segment, or 4 MiB if that is less, stays free for the shards' hard states.
     pub(crate) fn payload_bytes_max(&self) -> usize {
         let body = self.segment_bytes - SEGMENT_HEADER_BYTES;
-        usize::try_from(body / 4 * 3).expect("segments are below 4 GiB") - FRAME_BYTES
+        usize::try_from((body / 4 * 3).max(body.saturating_sub(4 * MIB))).expect("segments are below 4 GiB")
+            - FRAME_BYTES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_types::limits::EXTENDED_BATCH_BYTES_MAX;
+
+    use super::*;
+
+    #[test]
+    fn the_largest_batch_fits_a_segment_with_the_headers_of_its_parts() {
+        assert!(Options::default().payload_bytes_max() > EXTENDED_BATCH_BYTES_MAX + MIB as usize / 2);
     }
 }

@@ -69,7 +69,7 @@ impl Part {
     pub fn check(&self) -> Result<(), DecodeError> {
         let mut iter = self.iter();
         for command in iter.by_ref() {
-            command?;
+            command?.check_packed()?;
         }
         iter.reader.finish()
     }

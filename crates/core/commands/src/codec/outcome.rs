@@ -120,6 +120,9 @@ wire_enum! {
         71 => ScriptCrossesShards { first_key },
         72 => ReadOnly,
         73 => NotFollower,
+        74 => ScriptExceededCap(limit),
+        75 => ScriptExceededBase(limit),
+        76 => ScriptKilled,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
-    ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING,
-    SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
+    ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, LONG_SCRIPTS, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES,
+    RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -117,6 +117,7 @@ impl Command {
             // Each of its calls is checked for memory.
             Self::Script(it) => it.routing_keys(), Named, Owner, SCRIPTS, ALLOW_OOM, Planned, Whole, DATA;
             Self::Evaluated(it) => it.keys(), Named, Owner, SCRIPTS, ALLOW_OOM, Planned, Whole, DATA;
+            Self::Packed(_) => Keyless, Database(None), Everywhere, LONG_SCRIPTS, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::Lock(it) =>
                 RequestKeys::List(it.keys.iter()), Named, Owner, VALUES, matches!(it.action, LockAction::Acquire(_)), Planned, Whole, NO_DATA;
             Self::Delete(keys) =>
@@ -158,6 +159,7 @@ impl Command {
             | Self::MultiKey(_)
             | Self::Script(_)
             | Self::Evaluated(_)
+            | Self::Packed(_)
             | Self::Lock(_)
             | Self::Delete(_)
             | Self::Expire(_)

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use rivermark_types::{DatabaseIndex, Slot, StreamKey};
 
 use super::Command;
-use crate::codec::wire_struct;
+use crate::codec::{DecodeError, Reader, decode_command, wire_struct};
 use crate::outcome::{Outcome, Rejection};
 use crate::request_keys::RequestKeys;
-use crate::script::{Script, ScriptLimits};
+use crate::script::{Extension, Script, ScriptLimits};
 
 /// EVAL, EVALSHA or FCALL, with everything that the leader needs to run it. No replica applies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub struct ScriptCall {
     /// Whether the client's node is at its own limit of memory.
     pub is_router_full: bool,
     pub limits: ScriptLimits,
+    /// `None` before cluster version 11. The leader then logs nothing for the call that the previous release does not know.
+    pub extension: Option<Extension>,
     pub seed: u64,
     pub caller: Caller,
 }
@@ -52,6 +54,29 @@ pub struct Evaluated {
     pub outcome: Outcome,
 }
 
+/// The writes of a script after its first few, encoded one after another. Decoded all at once, a million writes would take many times
+/// the memory of their log entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PackedWrites {
+    pub encoded: Bytes,
+}
+
+impl PackedWrites {
+    /// Ends after the first error.
+    pub fn iter(&self) -> impl Iterator<Item = Result<Command, DecodeError>> {
+        let mut reader = Some(Reader::new(&self.encoded));
+        std::iter::from_fn(move || {
+            let write =
+                decode_command(reader.as_mut().filter(|reader| !reader.is_empty())?).and_then(|write| {
+                    let is_nested = matches!(write, Command::Packed(_) | Command::Evaluated(_));
+                    if is_nested { Err(DecodeError::Invalid("write of a script")) } else { Ok(write) }
+                });
+            reader.take_if(|_| write.is_err());
+            Some(write)
+        })
+    }
+}
+
 impl ScriptCall {
     pub(super) fn routing_keys(&self) -> RequestKeys<'_> {
         if self.keys.is_empty() {
@@ -73,6 +98,23 @@ impl Evaluated {
 }
 
 impl Command {
+    /// Decodes what the command has left encoded.
+    pub(crate) fn check_packed(&self) -> Result<(), DecodeError> {
+        match self {
+            Self::Packed(writes) => writes.iter().try_for_each(|write| write.map(drop)),
+            Self::Evaluated(evaluated) => evaluated.writes.iter().try_for_each(Self::check_packed),
+            _ => Ok(()),
+        }
+    }
+
+    /// The command itself if it is a script, or the scripts among its steps.
+    pub fn script_calls(&self) -> impl Iterator<Item = &ScriptCall> {
+        let steps =
+            if let Self::Transaction(transaction) = self { Some(transaction.commands()) } else { None };
+        let commands = std::iter::once(self).chain(steps.into_iter().flatten());
+        commands.filter_map(|command| if let Self::Script(call) = command { Some(&**call) } else { None })
+    }
+
     /// Whether a leader must replace it by an [`Evaluated`].
     #[inline]
     pub fn has_script(&self) -> bool {
@@ -82,8 +124,10 @@ impl Command {
 
 wire_struct! {
     ScriptCall {
-        script, function, keys, routing_key, initial_slots, arguments, is_read_only, ignores_maxmemory, is_router_full, limits, seed, caller
+        script, extension: extended, function, keys, routing_key, initial_slots, arguments, is_read_only, ignores_maxmemory,
+        is_router_full, limits, seed, caller
     }
     Caller { database, is_resp3, has_newer_fields, user, traced_micros }
     Evaluated { position, writes, outcome }
+    PackedWrites { encoded }
 }

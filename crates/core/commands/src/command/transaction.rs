@@ -111,6 +111,7 @@ impl Wire for Step {
                         | Command::Outbox(_)
                         | Command::Migration(_)
                         | Command::Evaluated(_)
+                        | Command::Packed(_)
                 );
                 is_step.then_some(Self::Command(command)).ok_or(DecodeError::Invalid("step of a transaction"))
             }

@@ -127,6 +127,11 @@ pub enum Rejection {
     /// The write of an import that the shard's role does not admit.
     NotFollower,
     ScriptExceeded(ScriptLimit),
+    /// The limit had been extended as far as it may be.
+    ScriptExceededCap(ScriptLimit),
+    /// The limit was not extended, because the script has recently failed with an extension.
+    ScriptExceededBase(ScriptLimit),
+    ScriptKilled,
     /// A script has used a key of another shard. If it has declared and used none before, its router sends it to that key's shard.
     ScriptCrossesShards {
         first_key: Option<StreamKey>,
@@ -134,6 +139,12 @@ pub enum Rejection {
 }
 
 impl Rejection {
+    /// Whether the router sends the command again by itself.
+    #[inline]
+    pub fn defers(&self) -> bool {
+        matches!(self, Self::Reserved(_) | Self::Skipped)
+    }
+
     /// Whether a correct command is refused until others have caught up or made room. Programs do not expect that from one command
     /// among several, so it refuses a whole transaction, and keeps a pipeline from acknowledging its jobs.
     pub fn depends_on_load(&self) -> bool {
@@ -200,6 +211,9 @@ impl Rejection {
             | Self::SumNotFinite
             | Self::StringTooLong
             | Self::ScriptExceeded(_)
+            | Self::ScriptExceededCap(_)
+            | Self::ScriptExceededBase(_)
+            | Self::ScriptKilled
             | Self::ReadOnly
             | Self::NotFollower
             | Self::ScriptCrossesShards { .. }

@@ -1,8 +1,8 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, ORDERED_OUTBOX, OUTBOX, PREPARED_RESTORE, QUEUES, READ_INDEX,
-    RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS, WHOLE_TYPES,
+    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, LONG_SCRIPTS, ORDERED_OUTBOX, OUTBOX, PREPARED_RESTORE,
+    QUEUES, READ_INDEX, RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
 
@@ -134,6 +134,7 @@ impl Query {
             // It waits too, or a promotion would not resume a stream that the follower is renaming.
             Self::Importing => Keyless, Database(None), Everywhere(Total::Keys), STANDBY, Planned, UNCOUNTED, Unknown;
             Self::PrepareRestore(key, _) => one(key), Named, Owner, PREPARED_RESTORE, Planned, UNCOUNTED, Unknown;
+            Self::KillScript => Keyless, Named, Everywhere(Total::Sum), LONG_SCRIPTS, Exempt, UNCOUNTED, Unknown;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED, Unknown;
         }
     }

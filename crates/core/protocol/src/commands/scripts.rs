@@ -71,7 +71,7 @@ pub(super) fn flush(arguments: Arguments<'_>) -> Parsing {
 
 /// SCRIPT KILL and FUNCTION KILL.
 pub(super) fn kill(_: Arguments<'_>) -> Parsing {
-    Err(ReplyError::NothingToKill)
+    for_node(ScriptCommand::Kill)
 }
 
 /// `FUNCTION LOAD [REPLACE] code`
@@ -144,7 +144,7 @@ pub(super) fn help(arguments: Arguments<'_>) -> Parsing {
             "FLUSH [ASYNC|SYNC]",
             "    Empty the cache of the whole cluster.",
             "KILL",
-            "    Do nothing: a script ends by itself within script-timeout-ms.",
+            "    End the long scripts of all shards. They write nothing.",
             "LOAD <script>",
             "    Cache a script for all nodes, and return its hash.",
         ],
@@ -162,7 +162,7 @@ pub(super) fn function_help(arguments: Arguments<'_>) -> Parsing {
             "FLUSH [ASYNC|SYNC]",
             "    Delete all libraries.",
             "KILL",
-            "    Do nothing: a function ends by itself within script-timeout-ms.",
+            "    The same as SCRIPT KILL.",
             "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
             "    Describe the libraries.",
             "LOAD [REPLACE] <code>",

@@ -75,7 +75,16 @@ impl From<&Rejection> for ReplyError {
             Rejection::ScriptExceeded(ScriptLimit::Time) => Self::ScriptTimedOut,
             Rejection::ScriptExceeded(ScriptLimit::Memory) => Self::ScriptOutOfMemory,
             Rejection::ScriptExceeded(ScriptLimit::Output) => Self::ScriptOutputTooLarge,
-            Rejection::ScriptExceeded(ScriptLimit::Depth) => Self::ScriptReplyTooDeep,
+            Rejection::ScriptExceeded(ScriptLimit::Depth)
+            | Rejection::ScriptExceededCap(ScriptLimit::Depth)
+            | Rejection::ScriptExceededBase(ScriptLimit::Depth) => Self::ScriptReplyTooDeep,
+            Rejection::ScriptExceededCap(ScriptLimit::Time) => Self::ScriptTimedOutAtCap,
+            Rejection::ScriptExceededCap(ScriptLimit::Memory) => Self::ScriptOutOfMemoryAtCap,
+            Rejection::ScriptExceededCap(ScriptLimit::Output) => Self::ScriptOutputTooLargeAtCap,
+            Rejection::ScriptExceededBase(ScriptLimit::Time) => Self::ScriptNotExtended("time".into()),
+            Rejection::ScriptExceededBase(ScriptLimit::Memory) => Self::ScriptNotExtended("memory".into()),
+            Rejection::ScriptExceededBase(ScriptLimit::Output) => Self::ScriptNotExtended("output".into()),
+            Rejection::ScriptKilled => Self::ScriptKilled,
             Rejection::ReadOnly => Self::ReadOnly,
             Rejection::NotFollower => Self::NotFollower,
             Rejection::ScriptCrossesShards { .. } => Self::CrossShard,

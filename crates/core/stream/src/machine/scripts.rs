@@ -6,32 +6,40 @@
 //!
 //! A machine counts its position only from the first such batch on. Until then, its leader does not even look for scripts.
 
+mod progress;
+mod shard;
+
 use std::collections::BTreeMap;
 
-use rivermark_commands::codec::{encode_command, encode_outcome};
-use rivermark_commands::command::{Evaluated, Route, ScriptCall, Step};
+use rivermark_commands::codec::encode_command;
+use rivermark_commands::command::{Evaluated, ScriptCall};
 use rivermark_commands::script::ScriptLimit;
 use rivermark_commands::{
     Batch, BlobResult, Blobs, Command, MissingBlob, Outcome, Part, Rejection, Unreadable,
 };
-use rivermark_types::limits::{BATCH_BYTES_MAX, BATCH_BYTES_TARGET, SCRIPT_OUTPUT_BYTES_MAX};
-use rivermark_types::{SLOT_COUNT, Slot, UnixMillis};
+use rivermark_types::limits::{BATCH_BYTES_MAX, BATCH_BYTES_TARGET, EXTENDED_BATCH_BYTES_MAX};
 
-use crate::bounds::contains;
-use crate::commands::transaction::{self, evaluated};
-use crate::commands::{self, Change};
+use self::shard::Recording;
+pub use self::shard::{Earned, ScriptShard, SizeLimits};
+use crate::commands::Change;
+use crate::commands::transaction::evaluated;
 use crate::damage;
 use crate::machine::Machine;
 use crate::machine::decoded::DecodedBatch;
-use crate::queries;
 
 /// Once the scripts of a batch have produced this much, the others wait for the next batch.
 const OUTPUT_BYTES_TARGET: usize = 4 * BATCH_BYTES_TARGET;
 
 pub trait Interpret {
+    /// The scripts of a transaction are one command, and share the cap on their time.
+    fn begin_command(&mut self);
+
     /// # Errors
     /// The script has not finished, and nothing of it may be written.
     fn run(&mut self, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Result<Outcome, Abort>;
+
+    /// Learns that the command is refused, and returns what its client is to be told.
+    fn refuse(&mut self, rejection: Rejection) -> Rejection;
 
     /// Whether another script may begin in this batch.
     fn has_time(&self) -> bool;
@@ -47,168 +55,6 @@ impl From<ScriptLimit> for Abort {
     fn from(limit: ScriptLimit) -> Self {
         Self::Refused(Rejection::ScriptExceeded(limit))
     }
-}
-
-/// The shard as a script sees it.
-pub struct ScriptShard<'a, 'c> {
-    change: &'a mut Change<'c>,
-    recording: &'a mut Recording,
-}
-
-/// What a script, or a transaction with scripts, has done so far.
-#[derive(Default)]
-struct Recording {
-    writes: Vec<Command>,
-    /// The writes and outcomes so far, to know their size.
-    encoded: Vec<u8>,
-    /// What the shard stored before the first write.
-    memory_bytes: usize,
-    has_used_key: bool,
-    /// How many scripts of a transaction have run.
-    scripts: usize,
-}
-
-impl ScriptShard<'_, '_> {
-    /// Time stands still during a batch.
-    pub fn now(&self) -> UnixMillis {
-        self.change.stamp
-    }
-
-    /// The cluster version, as far as the shard's log has recorded it.
-    pub fn version(&self) -> u32 {
-        self.change.version()
-    }
-
-    /// Runs one call of a script.
-    ///
-    /// # Errors
-    /// The call must wait, is refused for load, concerns another shard, or exceeds a limit.
-    pub fn execute(&mut self, call: &ScriptCall, step: Step) -> Result<Outcome, Abort> {
-        self.check_slots(call, &step)?;
-        let memory_max = call.limits.memory_bytes as usize;
-        let reservations = &self.change.cross_shard.reservations;
-        if let Some(message_id) = reservations.blocking(step.reach(), step.keys()) {
-            return Err(Abort::Refused(Rejection::Reserved(message_id)));
-        }
-        if matches!(&step, Step::Command(command) if command.needs_memory()) {
-            if call.is_router_full && !call.ignores_maxmemory {
-                return Err(Abort::Refused(Rejection::OutOfMemory));
-            }
-            let counted = if call.ignores_maxmemory { 0 } else { self.recording.memory_bytes as u64 };
-            if let Some(shortage) = self.change.bounds.shortage(counted, self.now()) {
-                return Err(Abort::Refused(shortage));
-            }
-        }
-        let outcome = self.apply(step)?;
-        let grown = self.change.memory_bytes().saturating_sub(self.recording.memory_bytes);
-        if grown.max(outcome.bulk_bytes()) > memory_max {
-            Err(ScriptLimit::Memory.into())
-        } else {
-            Ok(outcome)
-        }
-    }
-
-    /// A call without keys, such as KEYS, concerns all slots.
-    fn check_slots(&mut self, call: &ScriptCall, step: &Step) -> Result<(), Abort> {
-        let bounds = &*self.change.bounds;
-        let slots = if bounds.accept_any_key() { &call.initial_slots } else { &bounds.slots };
-        if step.keys().next().is_none() && slots.iter().map(width).sum::<usize>() < SLOT_COUNT.into() {
-            return Err(Abort::Refused(Rejection::ScriptCrossesShards { first_key: None }));
-        }
-        for key in step.keys() {
-            if !contains(slots, key.slot()) {
-                let is_first = !self.recording.has_used_key && call.keys.is_empty();
-                return Err(Abort::Refused(Rejection::ScriptCrossesShards {
-                    first_key: is_first.then(|| key.detached()),
-                }));
-            }
-            self.recording.has_used_key = true;
-        }
-        Ok(())
-    }
-
-    fn apply(&mut self, step: Step) -> Result<Outcome, Abort> {
-        let outcome = match step {
-            Step::Query(query) => queries::answer(&self.change.view(), &query),
-            Step::Command(command) => {
-                if let Some(rejection) = self.change.queues.refusal(&command) {
-                    return Err(Abort::Refused(rejection));
-                }
-                encode_command(&command, &mut self.recording.encoded);
-                self.check_output()?;
-                let outcome = commands::apply(self.change, &command);
-                self.recording.writes.push(command);
-                outcome
-            }
-        };
-        match outcome.map_err(Abort::Missing)? {
-            Outcome::Rejected(rejection) if rejection.depends_on_load() => Err(Abort::Refused(rejection)),
-            outcome => Ok(outcome),
-        }
-    }
-
-    /// Runs a step of a transaction.
-    fn run_step(&mut self, step: &Step, interpreter: &mut dyn Interpret) -> Result<Outcome, Abort> {
-        if let Step::Command(Command::Script(call)) = step {
-            return self.run_script(call, interpreter);
-        }
-        let outcome = self.apply(step.clone())?;
-        self.counted(outcome)
-    }
-
-    fn run_script(&mut self, call: &ScriptCall, interpreter: &mut dyn Interpret) -> Result<Outcome, Abort> {
-        let outcome = interpreter.run(call, self)?;
-        self.recording.scripts += 1;
-        self.counted(outcome)
-    }
-
-    fn counted(&mut self, outcome: Outcome) -> Result<Outcome, Abort> {
-        encode_outcome(&outcome, &mut self.recording.encoded);
-        self.check_output().map(|()| outcome)
-    }
-
-    fn check_output(&self) -> Result<(), Abort> {
-        if self.recording.encoded.len() > SCRIPT_OUTPUT_BYTES_MAX {
-            Err(ScriptLimit::Output.into())
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Whether this is the first script of its command. The scripts of a transaction share one limit of time.
-    pub fn is_first_script(&self) -> bool {
-        self.recording.scripts == 0
-    }
-}
-
-impl Recording {
-    /// Runs a script, or a transaction with scripts.
-    fn run(
-        &mut self,
-        change: &mut Change<'_>,
-        route: &Route,
-        command: &Command,
-        interpreter: &mut dyn Interpret,
-    ) -> Result<Outcome, Abort> {
-        if let Some(rejection) = change.refusal(route, command) {
-            return Err(Abort::Refused(rejection));
-        }
-        if let Command::Script(call) = command {
-            return ScriptShard { change, recording: self }.run_script(call, interpreter);
-        }
-        let Command::Transaction(whole) = command else { unreachable!("the command has a script") };
-        if transaction::has_changed_watch(change, whole) {
-            return Ok(Outcome::WatchFailed);
-        }
-        let outcomes = transaction::run_steps(change, &whole.steps, |change, step| {
-            ScriptShard { change, recording: self }.run_step(step, interpreter)
-        })?;
-        Ok(Outcome::Transaction(outcomes))
-    }
-}
-
-fn width((first, last): &(Slot, Slot)) -> usize {
-    usize::from(last.get() - first.get()) + 1
 }
 
 /// The scripts of one batch.
@@ -233,14 +79,17 @@ impl Evaluation<'_> {
         if !is_first && !self.has_capacity() || self.is_tainted {
             return Ok(Outcome::Rejected(Rejection::Skipped));
         }
-        let mut recording = Recording { memory_bytes: change.memory_bytes(), ..Recording::default() };
-        let result =
-            recording.run(change, self.decoded.route(index), &self.decoded.commands[index], self.interpreter);
-        let Recording { writes, encoded, .. } = recording;
+        let command = &self.decoded.commands[index];
+        let has_extension = command.script_calls().all(|call| call.extension.is_some());
+        let mut recording = Recording::new(change, has_extension);
+        self.interpreter.begin_command();
+        let result = recording.run(change, self.decoded.route(index), command, self.interpreter);
+        let entry_bytes_max = if has_extension { EXTENDED_BATCH_BYTES_MAX } else { BATCH_BYTES_MAX };
         let position = self.machine.position;
         let rejection = match result {
-            Ok(outcome) if self.fits(encoded.len()) => {
-                self.output_bytes += encoded.len();
+            Ok(outcome) if self.fits(recording.output_bytes, entry_bytes_max) => {
+                self.output_bytes += recording.output_bytes;
+                let writes = recording.into_writes();
                 self.results.insert(index, Evaluated { position, writes, outcome: outcome.clone() });
                 return Ok(outcome);
             }
@@ -249,7 +98,8 @@ impl Evaluation<'_> {
             Err(Abort::Refused(rejection)) => rejection,
             Err(Abort::Missing(missing)) => self.damage(missing, change.context.blobs)?,
         };
-        self.is_tainted = !writes.is_empty();
+        let rejection = self.interpreter.refuse(rejection);
+        self.is_tainted = recording.has_written();
         self.results.insert(index, Evaluated::refusal(position, rejection.clone()));
         Ok(Outcome::Rejected(rejection))
     }
@@ -259,16 +109,16 @@ impl Evaluation<'_> {
     }
 
     /// Whether the log entry has room for more output.
-    fn fits(&self, bytes: usize) -> bool {
+    fn fits(&self, bytes: usize, entry_bytes_max: usize) -> bool {
         let sent: usize = self.decoded.batch.parts.iter().map(|part| part.commands.len()).sum();
-        if sent + self.output_bytes + bytes <= BATCH_BYTES_MAX {
+        if sent + self.output_bytes + bytes <= entry_bytes_max {
             return true;
         }
         let mut others = Vec::new();
         for command in self.decoded.commands.iter().filter(|command| !command.has_script()) {
             encode_command(command, &mut others);
         }
-        others.len() + self.output_bytes + bytes <= BATCH_BYTES_MAX
+        others.len() + self.output_bytes + bytes <= entry_bytes_max
     }
 
     /// The answer for a script that needs an unreadable blob. It waits as long as a replica may still have that.

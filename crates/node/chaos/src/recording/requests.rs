@@ -200,6 +200,7 @@ impl Translation<'_> {
             Command::Load(_)
             | Command::Script(_)
             | Command::Evaluated(_)
+            | Command::Packed(_)
             | Command::Merge(_)
             | Command::Configure(_)
             | Command::Bound(_)

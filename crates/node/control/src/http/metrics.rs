@@ -16,7 +16,7 @@ use rivermark_server::clients::access::Reason;
 use rivermark_server::cluster::handle::{ClusterHandle, position};
 use rivermark_server::process::version::VERSION;
 use rivermark_server::telemetry::stats::Stats;
-use rivermark_shards::Counters;
+use rivermark_shards::{Counters, RefusalCause};
 use rivermark_types::{ShardId, UnixMillis};
 
 use self::exposition::{Exposition, timestamp};
@@ -37,6 +37,10 @@ pub async fn render(node: &Node) -> String {
     disk(&node.cluster, &mut out);
     out.add("rivermark_colocated_commands_total", &[], node.telemetry.colocation.commands());
     path(node.shards.clients.counters(), &mut out);
+    for cause in RefusalCause::ALL {
+        let total = node.shards.clients.counters().refused_scripts.total(cause);
+        out.add("rivermark_refused_scripts_total", &[("limit", cause.name())], total);
+    }
     resources(node, &mut out);
     storage(node, &mut out);
     redeliveries(node, &mut out);

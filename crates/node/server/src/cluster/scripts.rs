@@ -1,6 +1,7 @@
 //! This node's copy of the scripts that its clients use. The metadata shard has the cache of the cluster.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ const HASH_DIGITS: usize = 40;
 pub struct KnownScripts {
     cluster: Arc<ClusterHandle>,
     local: Mutex<Local>,
+    limits_revision: AtomicU64,
     /// New code is checked one piece at a time, which bounds the memory and the threads for it.
     pub compiling: Arc<tokio::sync::Mutex<()>>,
 }
@@ -30,7 +32,23 @@ struct Local {
 
 impl KnownScripts {
     pub fn new(cluster: Arc<ClusterHandle>) -> Self {
-        Self { cluster, local: Mutex::default(), compiling: Arc::default() }
+        Self {
+            cluster,
+            local: Mutex::default(),
+            limits_revision: AtomicU64::new(0),
+            compiling: Arc::default(),
+        }
+    }
+
+    /// See [`rivermark_commands::script::Extension::revision`].
+    pub fn limits_revision(&self) -> u64 {
+        self.limits_revision.load(Ordering::Relaxed)
+    }
+
+    /// Gives the scripts that have failed with extended limits another chance. The time differs from what other nodes have sent.
+    pub fn note_changed_limit(&self) {
+        self.limits_revision
+            .store(self.cluster.raft.now().get().max(self.limits_revision() + 1), Ordering::Relaxed);
     }
 
     /// Asks no other node, so it may miss a script that the cluster has.

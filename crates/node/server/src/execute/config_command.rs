@@ -153,6 +153,9 @@ pub async fn set(node: &Node, pairs: &[(Bytes, Bytes)]) -> Result<Frame, ReplyEr
     }
     for setting in changes.node_settings {
         setting.adopt(config, &changes.config);
+        if setting.name.starts_with("script-") || matches!(setting.name, "maxmemory" | "maxdisk") {
+            node.scripts.note_changed_limit();
+        }
     }
     Ok(Frame::OK)
 }

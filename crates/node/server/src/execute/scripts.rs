@@ -100,7 +100,7 @@ pub fn command(
             node.check_limits()?;
         }
     }
-
+    let limits = manage::limits(node);
     let call = ScriptCall {
         script,
         function: if let Code::Function(name) = request.code { Some(name) } else { None },
@@ -111,7 +111,8 @@ pub fn command(
         is_read_only: request.is_read_only || flags.is_read_only(),
         ignores_maxmemory: flags.ignores_maxmemory(),
         is_router_full: node.memory.check(&node.cluster).is_err(),
-        limits: manage::limits(node),
+        limits,
+        extension: manage::extension(node, limits),
         seed: node.shards.next_seed(),
         caller,
     };

@@ -19,7 +19,7 @@ use rivermark_protocol::ReplyError;
 use rivermark_shards::stored_by;
 use rivermark_stream::Machine;
 use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
@@ -35,6 +35,8 @@ const BOUND_UPDATE_TIMEOUT: Duration = Duration::from_millis(300);
 const HOLD_MS: u64 = 800;
 /// A node with less than this in memory is not the cause of low memory on its machine.
 const GUARDED_BYTES_MIN: u64 = 8 * MIB;
+/// How often such a node measures the memory nevertheless, for the limits of scripts.
+const UNGUARDED_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct MemoryLimit {
     config: Arc<Config>,
@@ -109,7 +111,15 @@ impl MemoryLimit {
         stopping: CancellationToken,
     ) {
         let mut rounds = cluster.raft.ticks(ENFORCE_INTERVAL);
+        let mut measure_at = Instant::now();
         while stopping.run_until_cancelled(rounds.tick()).await.is_some() {
+            if Instant::now() >= measure_at {
+                measure_at = Instant::now() + UNGUARDED_INTERVAL;
+                shards
+                    .host
+                    .scripts
+                    .set_spare_memory(usage::real_memory().as_ref().map_or(u64::MAX, spare_bytes));
+            }
             telemetry
                 .stats
                 .slow_client_disconnects
@@ -123,7 +133,11 @@ impl MemoryLimit {
         let mut detector = self.detector.lock().await;
         shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
-        let is_short = self.guard_real_memory(cluster, stored, &mut detector);
+        let real = if stored >= GUARDED_BYTES_MIN { usage::real_memory() } else { None };
+        if let Some(real) = &real {
+            shards.host.scripts.set_spare_memory(spare_bytes(real));
+        }
+        let is_short = self.guard_real_memory(cluster, real, &mut detector);
         let mut bounds = Vec::new();
         for replica in shards.host.led_replicas() {
             let (current, is_fenced) =
@@ -156,7 +170,7 @@ impl MemoryLimit {
     fn guard_real_memory(
         &self,
         cluster: &ClusterHandle,
-        stored: u64,
+        real: Option<RealMemory>,
         detector: &mut LowMemoryDetector,
     ) -> bool {
         let history = cluster.raft.history_stats();
@@ -165,7 +179,6 @@ impl MemoryLimit {
         let in_machines: u64 = footprints.map(|of| of.stored.saturating_sub(of.cold)).sum();
         let resident = in_machines + history.cached_bytes;
         let entries = history.fresh_bytes + history.cached_bytes;
-        let real = if stored >= GUARDED_BYTES_MIN { usage::real_memory() } else { None };
 
         let wanted = history_memory(&self.config, self.default_history_memory);
         let budget = real.map_or(wanted, |real| history_budget(wanted, entries, &real));
@@ -221,6 +234,11 @@ fn history_budget(wanted: u64, entries: u64, real: &RealMemory) -> u64 {
 /// Memory is low while less than this is available.
 fn reserve(real: &RealMemory) -> u64 {
     (real.limit_bytes / 10).clamp(128 * MIB, 1024 * MIB).min(real.limit_bytes / 3)
+}
+
+/// What a script may take for a moment.
+fn spare_bytes(real: &RealMemory) -> u64 {
+    real.available_bytes.saturating_sub(reserve(real) / 2)
 }
 
 /// A shard may store `max` minus the usage of the node's other replicas. The fuller the node, the smaller the change

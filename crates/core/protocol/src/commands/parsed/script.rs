@@ -28,6 +28,7 @@ pub enum ScriptCommand {
     /// The hashes are in lower case.
     Exists(Vec<Bytes>),
     Flush,
+    Kill,
     LoadLibrary {
         source: Bytes,
         replaces: bool,

@@ -55,7 +55,7 @@ const SCRIPT: &[CommandSpec] = &[
         .doc("2.6.0", "O(N) for N hashes", "Returns whether each script is cached."),
     row("script|flush", -2, NOSCRIPT, scripts::flush).tips(ALL_NODES).doc("2.6.0", CONSTANT, "Empties the cache."),
     row("script|help", 2, HELP, scripts::help).doc("5.0.0", CONSTANT, "Lists the subcommands."),
-    row("script|kill", 2, WHILE_BUSY, scripts::kill).doc("2.6.0", CONSTANT, "Replies NOTBUSY."),
+    row("script|kill", 2, WHILE_BUSY, scripts::kill).doc("2.6.0", CONSTANT, "Ends long scripts and functions, which then write nothing."),
     row("script|load", 3, NOSCRIPT.with(CommandFlags::STALE), scripts::load).tips(ALL_NODES)
         .doc("2.6.0", BYTES, "Caches a script and returns its hash."),
 ];
@@ -66,7 +66,7 @@ const FUNCTION: &[CommandSpec] = &[
     row("function|dump", 2, NOSCRIPT, scripts::dump_libraries).doc("7.0.0", BYTES, "Returns all libraries as a payload."),
     row("function|flush", -2, WRITE, scripts::flush_libraries).doc("7.0.0", CONSTANT, "Deletes all libraries."),
     row("function|help", 2, HELP, scripts::function_help).doc("7.0.0", CONSTANT, "Lists the subcommands."),
-    row("function|kill", 2, WHILE_BUSY, scripts::kill).doc("7.0.0", CONSTANT, "Replies NOTBUSY."),
+    row("function|kill", 2, WHILE_BUSY, scripts::kill).doc("7.0.0", CONSTANT, "Ends long scripts and functions, which then write nothing."),
     row("function|list", -2, NOSCRIPT, scripts::list_libraries).tips(&["nondeterministic_output_order"])
         .doc("7.0.0", "O(N) for N functions", "Describes the libraries."),
     row("function|load", -3, GROWS, scripts::load_library).doc("7.0.0", BYTES, "Stores a library."),

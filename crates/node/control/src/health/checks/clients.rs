@@ -10,14 +10,16 @@ use rivermark_server::clients::pubsub::Subscribers;
 use rivermark_server::clients::sentinel::Sentinel;
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::telemetry::Telemetry;
+use rivermark_shards::{Counters, RefusalCause, ScriptRefusal};
 use rivermark_wire::peer::NodeStatus;
 
 const LOG_TARGET: &str = "rivermark_server::health::checks::clients";
 const NOTIFICATION_PREFIXES: [&str; 5] =
     ["__keyspace@", "__keyevent@", "__keyspace*", "__keyevent*", "__key*"];
-/// How many master names a hint lists.
+/// How many master names or scripts a hint lists.
 const NAMES_MAX: usize = 4;
 const REFUSED_COMMANDS: &str = "refused-commands";
+const REFUSED_SCRIPTS: &str = "refused-scripts";
 /// The hint about the cache of scripts comes when the loaded ones take this much of it.
 const CACHE_HINT_PERCENT: usize = 75;
 
@@ -26,6 +28,7 @@ pub struct ClientHints {
     sentinel: Arc<Sentinel>,
     subscribers: Arc<Subscribers>,
     telemetry: Arc<Telemetry>,
+    counters: Arc<Counters>,
     /// The kinds that have been logged.
     logged: Mutex<BTreeSet<String>>,
 }
@@ -36,19 +39,25 @@ impl ClientHints {
         sentinel: Arc<Sentinel>,
         subscribers: Arc<Subscribers>,
         telemetry: Arc<Telemetry>,
+        counters: Arc<Counters>,
     ) -> Self {
-        let hints = Self { cluster, sentinel, subscribers, telemetry, logged: Mutex::default() };
+        let hints = Self { cluster, sentinel, subscribers, telemetry, counters, logged: Mutex::default() };
         hints.check();
         hints
     }
 
     /// Returns the hints that apply now, and logs the first of each kind.
     pub fn check(&self) -> Vec<Finding> {
-        let hints: Vec<_> =
-            [self.master_names(), self.notifications(), self.refused_commands(), self.script_cache()]
-                .into_iter()
-                .flatten()
-                .collect();
+        let hints: Vec<_> = [
+            self.master_names(),
+            self.notifications(),
+            self.refused_commands(),
+            self.refused_scripts(),
+            self.script_cache(),
+        ]
+        .into_iter()
+        .flatten()
+        .collect();
         for Finding { kind, what, advice, .. } in &hints {
             if self.logged.lock().insert(kind.clone()) {
                 tracing::warn!(target: LOG_TARGET, advice, "{what}");
@@ -89,6 +98,24 @@ impl ClientHints {
         Some(Finding::new(REFUSED_COMMANDS, what, advice))
     }
 
+    fn refused_scripts(&self) -> Option<Finding> {
+        let recent = self.counters.refused_scripts.recent();
+        let advice = advice_for(recent.first()?.0.cause);
+        let describe = |(ScriptRefusal { script, key, cause }, count): &(ScriptRefusal, u64)| {
+            let key = key.as_ref().map(|key| format!(" on \"{key}\"")).unwrap_or_default();
+            format!("{script}{key} at {} ({})", cause.name(), human::count(*count))
+        };
+        let mut listed = Vec::from_iter(recent.iter().take(NAMES_MAX).map(describe));
+        if recent.len() > NAMES_MAX {
+            listed.push("and others, which the log names".to_owned());
+        }
+        let what = format!("scripts were refused, and wrote nothing: {}", listed.join(", "));
+        let advice = format!(
+            "{advice}. A library may hide the error. The hint ends ten minutes after the last refusal, or with CONFIG RESETSTAT on this node"
+        );
+        Some(Finding::new(REFUSED_SCRIPTS, what, advice))
+    }
+
     fn script_cache(&self) -> Option<Finding> {
         let loaded = self.cluster.raft.with_metadata(|machine| machine.scripts().loaded_bytes())?;
         let size = self.cluster.topology().settings().script_cache_bytes();
@@ -115,14 +142,34 @@ impl ClientHints {
     }
 }
 
-/// One hint of each kind, from the first node or router that has it. Each of them counts its own refused commands.
+fn advice_for(cause: RefusalCause) -> String {
+    match cause {
+        RefusalCause::Time
+        | RefusalCause::ExtendedTime
+        | RefusalCause::Memory
+        | RefusalCause::ExtendedMemory => {
+            format!("let the script do less at once, or raise {} at the nodes of its clients", cause.name())
+        }
+        RefusalCause::Output | RefusalCause::Killed => "let the script do less at once".to_owned(),
+        RefusalCause::Depth => "let the script return a flatter table".to_owned(),
+        RefusalCause::Maxmemory | RefusalCause::MemoryShort | RefusalCause::DiskShort => {
+            "make room. Until then, a script may add data only after it has removed some".to_owned()
+        }
+    }
+}
+
+/// One hint of each kind, from the first node or router that has it. Each of them counts its own refused commands and scripts.
 pub(crate) fn reported<'a>(responses: impl Iterator<Item = &'a NodeStatus>) -> Vec<Finding> {
     let mut by_kind = BTreeMap::new();
     for response in responses {
         let of_routers = response.routers.iter().map(|router| (router.node, &router.hints));
         for (node, hints) in [(response.id, &response.hints)].into_iter().chain(of_routers) {
             for hint in hints {
-                let owner = if hint.kind == REFUSED_COMMANDS { Some(node) } else { None };
+                let owner = if [REFUSED_COMMANDS, REFUSED_SCRIPTS].contains(&&*hint.kind) {
+                    Some(node)
+                } else {
+                    None
+                };
                 by_kind.entry((&hint.kind, owner)).or_insert_with(|| Finding::from(hint.clone()).on(node));
             }
         }

@@ -66,6 +66,10 @@ pub const SERIES: &[Series] = &[
         "rivermark_colocated_commands_total",
         "Commands that worked only because the slots of their keys share a shard.",
     ),
+    counter(
+        "rivermark_refused_scripts_total",
+        "Scripts that met a limit and wrote nothing, while this node led.",
+    ),
     gauge("rivermark_replica_role", "1 for the current role of the replica."),
     gauge("rivermark_replica_failing", "1 while something is wrong with the replica, by reason."),
     gauge("rivermark_replica_term", "Highest term the replica has seen."),

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use rivermark_cluster::Command;
 use rivermark_cluster::scripts::{AddLibraries, Library};
-use rivermark_commands::script::{FunctionInfo, Script, ScriptLimits};
+use rivermark_commands::script::{Extension, FunctionInfo, Script, ScriptLimits};
+use rivermark_commands::{Outcome, Query};
 use rivermark_lua::Interpreter;
 use rivermark_protocol::commands::parsed::ScriptCommand;
 use rivermark_protocol::commands::scripts::{is_released_lock, script_of};
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::offload;
 use rivermark_types::glob::glob_matches;
-use rivermark_types::limits::LIBRARIES_BYTES_MAX;
+use rivermark_types::limits::{LIBRARIES_BYTES_MAX, SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_MS_DEFAULT};
+use rivermark_types::versions;
 
-use crate::cluster::reply::{internal, invalid_script};
+use crate::cluster::reply::{internal, invalid_script, reply_error};
 use crate::node::Node;
 
 /// # Errors
@@ -23,6 +26,7 @@ pub async fn execute(node: &Node, command: ScriptCommand) -> Result<Frame, Reply
     let cluster = &node.cluster;
     match command {
         ScriptCommand::Flush => change(node, Command::FlushScripts).await,
+        ScriptCommand::Kill => kill(node).await,
         ScriptCommand::FlushLibraries => add(node, Vec::new(), true, false).await,
         ScriptCommand::Load(script) => {
             if node.scripts.get(&script.hash).is_none() {
@@ -76,6 +80,36 @@ pub(super) fn limits(node: &Node) -> ScriptLimits {
         time_ms: node.config.script_timeout_ms.get(),
         memory_bytes: node.config.script_max_memory.get(),
     }
+}
+
+/// A limit below its default is a hard one. The packaged configuration spells out the defaults, so those cannot be.
+pub(super) fn extension(node: &Node, base: ScriptLimits) -> Option<Extension> {
+    let cap = |base: u64, default, extended: u64| if base < default { base } else { extended.max(base) };
+    let config = &node.config;
+    let caps = ScriptLimits {
+        time_ms: cap(base.time_ms, SCRIPT_MS_DEFAULT, config.script_extended_timeout_ms.get()),
+        memory_bytes: cap(
+            base.memory_bytes,
+            SCRIPT_MEMORY_BYTES_DEFAULT,
+            config.script_extended_max_memory.get(),
+        ),
+    };
+    (node.shards.version() >= versions::LONG_SCRIPTS)
+        .then(|| Extension { caps, revision: node.scripts.limits_revision() })
+}
+
+/// Any shard may run a long script, so it asks all leaders.
+async fn kill(node: &Node) -> Result<Frame, ReplyError> {
+    let topology = node.cluster.topology();
+    if topology.version() < versions::LONG_SCRIPTS {
+        return Err(ReplyError::NothingToKill);
+    }
+    let asked = topology.slot_owners().map(|shard| node.shards.clients.query(shard.id, [Query::KillScript]));
+    let answers = join_all(asked).await;
+    if answers.iter().flatten().any(|outcomes| outcomes[..] == [Outcome::Integer(1)]) {
+        return Ok(Frame::OK);
+    }
+    Err(answers.into_iter().find_map(Result::err).map_or(ReplyError::NothingToKill, reply_error))
 }
 
 /// Only a script that compiles is cached.

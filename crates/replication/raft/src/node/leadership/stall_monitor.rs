@@ -94,7 +94,7 @@ impl StallMonitor {
         let (work, applied_next) = replica.next_work();
         let position = work.map(|_| applied_next);
         let stall = replica.stalls.lock().timer.sample(position, work == Some(Work::Commit), self.tick);
-        let preflight = *replica.proposals.preflight.lock();
+        let preflight = replica.proposals.preflight.lock().filter(|_| !replica.history.is_advancing());
         let preflight = replica.stalls.lock().preflight_timer.sample(preflight, false, self.tick);
         let work = if preflight.current > stall.current { Some(Work::Propose) } else { work };
         let stall = Stall {

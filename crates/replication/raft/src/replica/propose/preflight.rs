@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rivermark_commands::script::KillSwitch;
 use rivermark_commands::{
     BlobResult, Blobs, InFlight, MissingBlob, PrefetchPlan, ScriptRunner, StateMachine, Substitute, Tiered,
     Unreadable,
@@ -15,9 +16,8 @@ use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::{offload, spawn};
 use rivermark_tiering::Fetcher;
 use rivermark_tiering::{EntryBlobs, MachineCell, ReplicaHistory};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::queue::Flag;
 use crate::replica::propose::queue::ProposeQueue;
 
 /// All writes to the shard wait for a repair. One that takes longer goes on in the background.
@@ -58,6 +58,24 @@ impl RunningCheck {
 impl Drop for RunningCheck {
     fn drop(&mut self) {
         *self.0.preflight.lock() = None;
+    }
+}
+
+/// While this guard exists, the queue reports that scripts run. If the term ends first, nobody needs their result.
+struct RunningScripts(Arc<ProposeQueue>);
+
+impl RunningScripts {
+    fn begin(queue: Arc<ProposeQueue>, kill_switch: Arc<KillSwitch>) -> Self {
+        *queue.running_scripts.lock() = Some((Instant::now(), kill_switch));
+        Self(queue)
+    }
+}
+
+impl Drop for RunningScripts {
+    fn drop(&mut self) {
+        if let Some((_, kill_switch)) = self.0.running_scripts.lock().take() {
+            kill_switch.cancel();
+        }
     }
 }
 
@@ -160,9 +178,10 @@ impl Preflight {
             let _ = timeout(EXPIRY_POLL_INTERVAL, applied_next.changed()).await;
         }
         let runner = self.scripts.clone()?;
-        let _running = Flag::raise(&self.queue.runs_scripts);
+        let kill_switch = Arc::default();
+        let _running = RunningScripts::begin(Arc::clone(&self.queue), Arc::clone(&kill_switch));
         self.try_on_fork(Arc::new(move |fork, _, unreadable, blobs| {
-            runner.evaluate(fork, &payload, unreadable, blobs)
+            runner.evaluate(fork, &payload, unreadable, blobs, &kill_switch)
         }))
         .await
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use parking_lot::Mutex;
+use rivermark_commands::script::KillSwitch;
 use rivermark_commands::{Answer, Part, PartOutcome};
 use rivermark_raft_log::SyncTimes;
 use rivermark_types::limits::{PROPOSE_QUEUE_BYTES_MAX, PROPOSE_QUEUE_COMMANDS_MAX};
@@ -64,8 +65,8 @@ pub(crate) struct ProposeQueue {
     pub(crate) preflight: Mutex<Option<u64>>,
     /// Locked for writing from before scripts run until their batch is proposed. A checkpoint in between would make them run again.
     pub(crate) checkpoint_gate: tokio::sync::RwLock<()>,
-    /// Scripts have a limit of their own, so a leader that runs them is not stalled.
-    pub(crate) runs_scripts: Arc<AtomicBool>,
+    /// Since when the scripts of a batch run. They have a limit of their own, so a leader that runs them is not stalled.
+    pub(crate) running_scripts: Mutex<Option<(Instant, Arc<KillSwitch>)>>,
 }
 
 #[derive(Default)]
@@ -162,7 +163,7 @@ impl ProposeQueue {
 
     /// Whether anything is in flight, or waits although writes are not paused.
     pub(crate) fn has_work(&self) -> bool {
-        if self.runs_scripts.load(Ordering::Acquire) {
+        if self.running_scripts.lock().is_some() {
             return false;
         }
         let state = self.state.lock();
