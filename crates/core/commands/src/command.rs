@@ -95,6 +95,8 @@ pub enum Command {
     Evaluated(Box<Evaluated>),
     /// Among the writes of an [`Evaluated`].
     Packed(PackedWrites),
+    /// Among those writes: the script has got this TIME, in microseconds. The next one must get a later one.
+    ScriptTime(u64),
     /// EVAL or EVALSHA of a lock script that release 0.4.0 knows.
     Lock(Box<Lock>),
     /// DEL and UNLINK. The outcome is how many of the keys existed.
@@ -194,6 +196,7 @@ wire_enum! {
         58 => Evaluated(evaluated),
         59 => SetRole(role),
         60 => Packed(writes),
+        61 => ScriptTime(micros),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

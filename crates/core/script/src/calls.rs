@@ -36,6 +36,8 @@ pub(crate) struct Calls<'a, 's, 'c> {
     /// A SELECT lasts until the script ends.
     database: DatabaseIndex,
     random: Random,
+    /// As in Redis, time stands still during a script.
+    time_us: Option<u64>,
     first_key: Option<StreamKey>,
     report: ScriptReport,
     message_bytes: usize,
@@ -119,6 +121,7 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
             clock,
             database: call.caller.database,
             random: Random::new(call.seed),
+            time_us: None,
             first_key: None,
             report: ScriptReport::default(),
             message_bytes: 0,
@@ -272,8 +275,10 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
                 Frame::OK
             }
             Parsed::Node(NodeCommand::Time) => {
-                let ms = self.shard.now().get();
-                Frame::Array([ms / 1000, ms % 1000 * 1000].map(|part| Frame::text(part.to_string())).into())
+                let micros = *self.time_us.get_or_insert_with(|| self.shard.next_time_us());
+                Frame::Array(
+                    [micros / 1_000_000, micros % 1_000_000].map(|part| Frame::text(part.to_string())).into(),
+                )
             }
             Parsed::Node(NodeCommand::Publish(message)) => self.publish(message)?,
             // No replica has the script's writes yet.

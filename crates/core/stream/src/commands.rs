@@ -70,6 +70,7 @@ pub(crate) struct Change<'a> {
     pub context: &'a BlobContext<'a>,
     pub stamp: UnixMillis,
     pub time_epoch: &'a mut u32,
+    pub script_time_us: &'a mut u64,
     pub trim_budget: TrimBudget,
     /// Set within a transaction that can no longer be refused.
     pub is_admitted: bool,
@@ -119,6 +120,7 @@ impl Change<'_> {
             context: &self.context.clone(),
             stamp: self.stamp,
             time_epoch: &mut 0,
+            script_time_us: &mut 0,
             trim_budget: TrimBudget::FULL,
             is_admitted: false,
             is_import: false,
@@ -295,6 +297,7 @@ table! {
         Command::Script(_) => Ok(Outcome::Rejected(Rejection::ScriptCrossesShards { first_key: None })), 1, ();
         Command::Evaluated(it) => evaluated::apply(change, it), evaluated::steps(view, it), evaluated::access(view, accesses, it);
         Command::Packed(it) => evaluated::apply_packed(change, it), LIGHT_STEPS_MAX + 1, accesses.is_unknown = true;
+        Command::ScriptTime(it) => { *change.script_time_us = *it; Ok(Outcome::Done) }, 1, ();
         Command::Lock(it) => Ok(value::lock::apply(change, it).unwrap_or_else(Outcome::Rejected)), it.keys.len() as u64, ();
         Command::Rename(it) => Ok(rename::rename(change, it)), 1, accesses.replaced.push(&it.to);
         Command::Copy(it) => Ok(rename::copy(change, it)), 1, accesses.replaced.push(&it.to);

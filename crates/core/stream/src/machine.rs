@@ -77,6 +77,8 @@ pub struct Machine {
     pub(crate) time_epoch: u32,
     /// Counts the batches and terms since the shard's first script, and is 0 before that. See [`crate::scripts`].
     pub(crate) position: u64,
+    /// The last TIME that a script has got.
+    pub(crate) script_time_us: u64,
     /// The id that was issued last.
     pub(crate) last_blob: BlobId,
     /// This limit is the same on all replicas. Only tests lower it.
@@ -114,6 +116,7 @@ impl Machine {
             last_stamp: UnixMillis::default(),
             time_epoch: 0,
             position: 0,
+            script_time_us: 0,
             last_blob: BlobId::default(),
             section_blocks_max: SECTION_BLOCKS_MAX,
             numbering: Arc::default(),
@@ -264,6 +267,7 @@ impl Machine {
                 version: &mut self.version,
                 settings: &mut self.settings,
                 time_epoch: &mut self.time_epoch,
+                script_time_us: &mut self.script_time_us,
                 effects,
                 tally,
                 context,

@@ -118,6 +118,7 @@ impl Command {
             Self::Script(it) => it.routing_keys(), Named, Owner, SCRIPTS, ALLOW_OOM, Planned, Whole, DATA;
             Self::Evaluated(it) => it.keys(), Named, Owner, SCRIPTS, ALLOW_OOM, Planned, Whole, DATA;
             Self::Packed(_) => Keyless, Database(None), Everywhere, LONG_SCRIPTS, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::ScriptTime(_) => Keyless, Named, Everywhere, LONG_SCRIPTS, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Lock(it) =>
                 RequestKeys::List(it.keys.iter()), Named, Owner, VALUES, matches!(it.action, LockAction::Acquire(_)), Planned, Whole, NO_DATA;
             Self::Delete(keys) =>

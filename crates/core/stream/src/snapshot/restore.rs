@@ -40,6 +40,7 @@ pub struct SnapshotRestore {
     last_blob: BlobId,
     time_epoch: u32,
     position: u64,
+    script_time_us: u64,
     object: ObjectRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -105,6 +106,7 @@ impl SnapshotRestore {
                     last_blob,
                     time_epoch: self.time_epoch,
                     position: self.position,
+                    script_time_us: self.script_time_us,
                     ..Machine::new(settings)
                 })
             }
@@ -133,6 +135,7 @@ impl SnapshotRestore {
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
             tag::TIME_EPOCH => self.time_epoch = u32::decode(&mut reader)?,
             tag::POSITION => self.position = u64::decode(&mut reader)?,
+            tag::SCRIPT_TIME => self.script_time_us = u64::decode(&mut reader)?,
             tag::REMOVED_KEYS => self.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?),
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
             tag::ROLE => self.queues.assigned = WireValue::decode(&mut reader)?,

@@ -201,6 +201,7 @@ impl Translation<'_> {
             | Command::Script(_)
             | Command::Evaluated(_)
             | Command::Packed(_)
+            | Command::ScriptTime(_)
             | Command::Merge(_)
             | Command::Configure(_)
             | Command::Bound(_)

@@ -34,6 +34,7 @@ pub(crate) fn apply(change: &mut Change<'_>, ResetTime { epoch, back_ms }: Reset
     }
     shift.time(&mut change.stamp);
     *change.time_epoch += 1;
+    *change.script_time_us = 0;
     Outcome::Done
 }
 

@@ -60,9 +60,15 @@ pub(super) struct Recording {
 }
 
 impl ScriptShard<'_, '_> {
-    /// Time stands still during a batch.
-    pub fn now(&self) -> UnixMillis {
-        self.change.stamp
+    /// The reply to TIME, in microseconds. All scripts of a batch have one stamp, but programs make ids from TIME. So each call of this
+    /// returns a later time than the one before it, also at a new leader.
+    pub fn next_time_us(&mut self) -> u64 {
+        let micros = self.now().get().saturating_mul(1000).max(self.change.script_time_us.saturating_add(1));
+        *self.change.script_time_us = micros;
+        if self.recording.has_extension {
+            self.recording.add_write(Command::ScriptTime(micros));
+        }
+        micros
     }
 
     /// The cluster version, as far as the shard's log has recorded it.
@@ -121,6 +127,10 @@ impl ScriptShard<'_, '_> {
         } else {
             Ok(outcome)
         }
+    }
+
+    fn now(&self) -> UnixMillis {
+        self.change.stamp
     }
 
     fn check_room(&self, call: &ScriptCall) -> Result<(), Abort> {

@@ -67,3 +67,4 @@ pub const ROLE: u8 = 60;
 pub const LOSSES: u8 = 61;
 pub const TERMS: u8 = 62;
 pub const IDENTITY: u8 = 63;
+pub const SCRIPT_TIME: u8 = 64;
