@@ -151,7 +151,7 @@ impl Outcome {
         }
     }
 
-    /// Whether the command was not applied because it has to wait for a move, or for a command before it.
+    /// Whether the command was not applied because it has to wait for a move, its source, or a command before it.
     pub fn is_deferred(&self) -> bool {
         matches!(self, Self::Rejected(rejection) if rejection.defers())
     }

@@ -15,6 +15,19 @@ pub struct Script {
     pub source: Bytes,
 }
 
+impl Script {
+    const HASH_OF_NOTHING: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";
+
+    /// For a call to a leader that probably has the source.
+    pub fn without_source(self) -> Self {
+        Self { source: Bytes::new(), ..self }
+    }
+
+    pub fn has_source(&self) -> bool {
+        !self.source.is_empty() || self.hash == Self::HASH_OF_NOTHING
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FunctionInfo {
     pub name: Bytes,

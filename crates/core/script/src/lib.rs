@@ -6,6 +6,7 @@
 mod calls;
 mod extension;
 mod refusal;
+mod sources;
 #[cfg(test)]
 mod tests;
 
@@ -19,9 +20,9 @@ use bytes::Bytes;
 use rivermark_acl::Permissions;
 use rivermark_cluster::User;
 use rivermark_commands::command::ScriptCall;
-use rivermark_commands::script::{KillSwitch, ScriptLimit, ScriptOutcome};
+use rivermark_commands::script::{KillSwitch, Script, ScriptLimit, ScriptOutcome};
 use rivermark_commands::{
-    Batch, BlobResult, Blobs, Outcome, Part, Rejection, ScriptRunner, StateMachine, Unreadable,
+    Batch, BlobResult, Blobs, Command, Outcome, Part, Rejection, ScriptRunner, StateMachine, Unreadable,
 };
 pub use rivermark_lua::{Clock, Clocks};
 use rivermark_lua::{Interpreter, Invocation};
@@ -33,6 +34,7 @@ use rivermark_types::StreamKey;
 use crate::calls::Calls;
 use crate::extension::{Grant, ScriptId, Shortage, Withheld};
 pub use crate::refusal::{Cause, Refusal};
+pub use crate::sources::Sources;
 
 /// After this time no further script of a batch begins, so that the others get their replies.
 const BATCH_TIME_TARGET: Duration = Duration::from_millis(100);
@@ -43,6 +45,7 @@ const REPORTED_NAME_BYTES_MAX: usize = 128;
 
 /// The interpreters of a node. It has as many as shards have ever run scripts at the same time.
 pub struct Runner {
+    pub sources: Sources,
     clocks: Clocks,
     idle: Mutex<Vec<Worker>>,
     withheld: Mutex<Withheld>,
@@ -68,6 +71,8 @@ struct BatchRun<'a> {
     worker: &'a mut Worker,
     kill_switch: &'a Arc<KillSwitch>,
     began: Duration,
+    /// The sources of the current command, by their hashes.
+    sources: BTreeMap<Bytes, Bytes>,
     /// The last script of the current command that has run.
     last: Option<LastScript>,
 }
@@ -83,7 +88,14 @@ struct LastScript {
 impl Runner {
     pub fn new(clocks: Clocks, on_refusal: Box<dyn Fn(Refusal) + Send + Sync>) -> Self {
         let spare_bytes = AtomicUsize::new(usize::MAX);
-        Self { clocks, idle: Mutex::default(), withheld: Mutex::default(), spare_bytes, on_refusal }
+        Self {
+            sources: Sources::default(),
+            clocks,
+            idle: Mutex::default(),
+            withheld: Mutex::default(),
+            spare_bytes,
+            on_refusal,
+        }
     }
 
     pub fn for_shard(self: &Arc<Self>) -> Arc<dyn ScriptRunner> {
@@ -135,8 +147,14 @@ impl ScriptRunner for ShardRunner {
             (machine as &dyn Any).downcast_ref().expect("only stream shards have scripts");
         let batch = Batch::decode(payload).expect("the payload has scripts");
         let evaluated = self.runner.with_worker(|worker| {
-            let run =
-                &mut BatchRun { shard: self, worker, kill_switch, began: self.runner.now(), last: None };
+            let run = &mut BatchRun {
+                shard: self,
+                worker,
+                kill_switch,
+                began: self.runner.now(),
+                sources: BTreeMap::new(),
+                last: None,
+            };
             scripts::evaluate(machine, &batch, unreadable, blobs, run)
         });
         Ok(evaluated?.encode())
@@ -165,16 +183,28 @@ impl ShardRunner {
 }
 
 impl Interpret for BatchRun<'_> {
-    fn begin_command(&mut self) {
+    fn begin_command(&mut self, command: &Command) -> Result<(), Abort> {
         self.last = None;
         self.worker.interpreter.begin_command(Arc::clone(self.kill_switch));
+        let known = &self.shard.runner.sources;
+        self.sources.clear();
+        for ScriptCall { script, .. } in command.script_calls() {
+            if script.has_source() {
+                known.remember(script);
+                self.sources.insert(script.hash.clone(), script.source.clone());
+            } else if !self.sources.contains_key(&script.hash) {
+                let source = known.get(&script.hash).ok_or(Abort::Refused(Rejection::SourceMissing))?;
+                self.sources.insert(script.hash.clone(), source);
+            }
+        }
+        Ok(())
     }
 
     fn run(&mut self, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Result<Outcome, Abort> {
         let id = ScriptId::of(call);
         let grant = self.shard.grant(&id, call, shard);
         let invocation = Invocation {
-            script: &call.script,
+            script: &Script { hash: id.hash.clone(), source: self.sources[&id.hash].clone() },
             function: call.function.as_deref(),
             keys: call.keys.iter().map(|key| &key.name()[..]).collect(),
             arguments: call.arguments.iter().map(|argument| &argument[..]).collect(),

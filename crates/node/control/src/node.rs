@@ -117,7 +117,7 @@ impl Node {
             memory: Arc::clone(&memory),
             disk: Arc::clone(&disk),
             pubsub: Arc::clone(&pubsub),
-            scripts: KnownScripts::new(Arc::clone(&cluster)),
+            scripts: KnownScripts::new(Arc::clone(&cluster), &shards),
             saves: Arc::new(Saves::new(unix_time().0)),
             sentinel,
             health: Arc::clone(&health_monitor) as _,

@@ -39,7 +39,7 @@ pub struct Node {
     pub saves: Arc<Saves>,
     pub sentinel: Arc<Sentinel>,
     pub pubsub: Arc<PubSub>,
-    pub scripts: KnownScripts,
+    pub scripts: Arc<KnownScripts>,
     pub health: Arc<dyn ClusterHealth>,
 }
 

@@ -16,7 +16,7 @@ pub(crate) mod window;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -29,8 +29,8 @@ use self::replica_reads::ReplicaReads;
 use super::counters::Counters;
 use super::endpoint::WaitCondition;
 use crate::blocking::waits::Wait;
-use crate::client::backlog::FinishTrim;
-use crate::client::encoded::EncodedCommands;
+use crate::client::backlog::{FinishTrim, Helpers};
+use crate::client::encoded::{EncodedCommands, FindSource};
 use crate::client::leader_tracker::{LeaderTracker, ShardDirectory};
 use crate::client::origin::Origin;
 use crate::client::session::Session;
@@ -43,7 +43,7 @@ pub struct ShardClients {
     session_seed: u64,
     options: ClientOptions,
     counters: Arc<Counters>,
-    finish_trim: Arc<OnceLock<FinishTrim>>,
+    helpers: Arc<Helpers>,
     shards: RwLock<BTreeMap<ShardId, Arc<ShardClient>>>,
 }
 
@@ -68,14 +68,19 @@ impl ShardClients {
             session_seed,
             options,
             counters,
-            finish_trim: Arc::default(),
+            helpers: Arc::default(),
             shards: RwLock::default(),
         })
     }
 
     /// Only the caller can follow a stream to another shard. Until this is called, the outcome of a long trim is unknown.
     pub fn finish_trims_with(&self, finish: FinishTrim) {
-        self.finish_trim.get_or_init(|| finish);
+        self.helpers.finish_trim.get_or_init(|| finish);
+    }
+
+    /// For a leader that does not know the hash of a call.
+    pub fn find_sources_with(&self, find: FindSource) {
+        self.helpers.find_source.get_or_init(|| find);
     }
 
     /// Waits until the shard's queue has capacity, which it normally has. Callers await this before each
@@ -179,7 +184,7 @@ impl ShardClients {
                 SessionIds::new(self.session_seed),
                 self.options,
                 Arc::clone(&self.counters),
-                Arc::clone(&self.finish_trim),
+                Arc::clone(&self.helpers),
             );
             let reads = ReplicaReads::new(Arc::clone(&tracker), self.options, Arc::clone(&self.counters));
             Arc::new(ShardClient { tracker, session, reads: Arc::new(reads) })

@@ -123,6 +123,7 @@ wire_enum! {
         74 => ScriptExceededCap(limit),
         75 => ScriptExceededBase(limit),
         76 => ScriptKilled,
+        77 => SourceMissing,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

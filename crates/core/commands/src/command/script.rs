@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rivermark_types::{DatabaseIndex, Slot, StreamKey};
 
-use super::Command;
+use super::{Command, Step};
 use crate::codec::{DecodeError, Reader, decode_command, wire_struct};
 use crate::outcome::{Outcome, Rejection};
 use crate::request_keys::RequestKeys;
@@ -12,6 +12,7 @@ use crate::script::{Extension, Script, ScriptLimits};
 /// EVAL, EVALSHA or FCALL, with everything that the leader needs to run it. No replica applies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptCall {
+    /// With an extension, it may lack its source. A leader that has not seen that source answers [`Rejection::SourceMissing`].
     pub script: Script,
     /// Set if the script is a library.
     pub function: Option<Bytes>,
@@ -113,6 +114,21 @@ impl Command {
             if let Self::Transaction(transaction) = self { Some(transaction.commands()) } else { None };
         let commands = std::iter::once(self).chain(steps.into_iter().flatten());
         commands.filter_map(|command| if let Self::Script(call) = command { Some(&**call) } else { None })
+    }
+
+    pub fn script_calls_mut(&mut self) -> Vec<&mut ScriptCall> {
+        match self {
+            Self::Script(call) => vec![call],
+            Self::Transaction(transaction) => {
+                let steps = transaction.steps.iter_mut();
+                steps
+                    .filter_map(|step| {
+                        if let Step::Command(Self::Script(call)) = step { Some(&mut **call) } else { None }
+                    })
+                    .collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Whether a leader must replace it by an [`Evaluated`].

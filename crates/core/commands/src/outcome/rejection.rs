@@ -132,6 +132,8 @@ pub enum Rejection {
     /// The limit was not extended, because the script has recently failed with an extension.
     ScriptExceededBase(ScriptLimit),
     ScriptKilled,
+    /// The leader does not know the hash of a script. The router sends the call again with its source.
+    SourceMissing,
     /// A script has used a key of another shard. If it has declared and used none before, its router sends it to that key's shard.
     ScriptCrossesShards {
         first_key: Option<StreamKey>,
@@ -142,7 +144,7 @@ impl Rejection {
     /// Whether the router sends the command again by itself.
     #[inline]
     pub fn defers(&self) -> bool {
-        matches!(self, Self::Reserved(_) | Self::Skipped)
+        matches!(self, Self::Reserved(_) | Self::Skipped | Self::SourceMissing)
     }
 
     /// Whether a correct command is refused until others have caught up or made room. Programs do not expect that from one command
@@ -214,6 +216,7 @@ impl Rejection {
             | Self::ScriptExceededCap(_)
             | Self::ScriptExceededBase(_)
             | Self::ScriptKilled
+            | Self::SourceMissing
             | Self::ReadOnly
             | Self::NotFollower
             | Self::ScriptCrossesShards { .. }

@@ -85,6 +85,7 @@ impl From<&Rejection> for ReplyError {
             Rejection::ScriptExceededBase(ScriptLimit::Memory) => Self::ScriptNotExtended("memory".into()),
             Rejection::ScriptExceededBase(ScriptLimit::Output) => Self::ScriptNotExtended("output".into()),
             Rejection::ScriptKilled => Self::ScriptKilled,
+            Rejection::SourceMissing => Self::NoScript,
             Rejection::ReadOnly => Self::ReadOnly,
             Rejection::NotFollower => Self::NotFollower,
             Rejection::ScriptCrossesShards { .. } => Self::CrossShard,

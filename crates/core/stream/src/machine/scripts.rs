@@ -32,7 +32,10 @@ const OUTPUT_BYTES_TARGET: usize = 4 * BATCH_BYTES_TARGET;
 
 pub trait Interpret {
     /// The scripts of a transaction are one command, and share the cap on their time.
-    fn begin_command(&mut self);
+    ///
+    /// # Errors
+    /// The source of one of them is missing.
+    fn begin_command(&mut self, command: &Command) -> Result<(), Abort>;
 
     /// # Errors
     /// The script has not finished, and nothing of it may be written.
@@ -82,8 +85,9 @@ impl Evaluation<'_> {
         let command = &self.decoded.commands[index];
         let has_extension = command.script_calls().all(|call| call.extension.is_some());
         let mut recording = Recording::new(change, has_extension);
-        self.interpreter.begin_command();
-        let result = recording.run(change, self.decoded.route(index), command, self.interpreter);
+        let begun = self.interpreter.begin_command(command);
+        let result =
+            begun.and_then(|()| recording.run(change, self.decoded.route(index), command, self.interpreter));
         let entry_bytes_max = if has_extension { EXTENDED_BATCH_BYTES_MAX } else { BATCH_BYTES_MAX };
         let position = self.machine.position;
         let rejection = match result {

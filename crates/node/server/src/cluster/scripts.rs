@@ -12,6 +12,7 @@ use rivermark_protocol::ReplyError;
 
 use super::handle::ClusterHandle;
 use super::reply::invalid_script;
+use super::shards::Shards;
 
 const HASH_DIGITS: usize = 40;
 
@@ -31,13 +32,25 @@ struct Local {
 }
 
 impl KnownScripts {
-    pub fn new(cluster: Arc<ClusterHandle>) -> Self {
-        Self {
+    pub fn new(cluster: Arc<ClusterHandle>, shards: &Shards) -> Arc<Self> {
+        let known = Arc::new(Self {
             cluster,
             local: Mutex::default(),
             limits_revision: AtomicU64::new(0),
             compiling: Arc::default(),
-        }
+        });
+        let (finder, runner) = (Arc::clone(&known), Arc::clone(&shards.host.scripts));
+        // The runner also has what was flushed or replaced after a call was made.
+        shards.clients.find_sources_with(Box::new(move |hash| {
+            runner.sources.get(hash).or_else(|| finder.source(hash))
+        }));
+        known
+    }
+
+    fn source(&self, hash: &[u8]) -> Option<Bytes> {
+        let topology = self.cluster.topology();
+        let library = topology.libraries().iter().find(|library| library.code.hash == hash);
+        library.map(|library| library.code.clone()).or_else(|| self.get(hash)).map(|script| script.source)
     }
 
     /// See [`rivermark_commands::script::Extension::revision`].

@@ -7,7 +7,7 @@ pub(crate) mod report;
 
 use bytes::Bytes;
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{Caller, ScriptCall, Step};
+use rivermark_commands::command::{Caller, ScriptCall};
 use rivermark_commands::script::{Script, ScriptFlags};
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_protocol::commands::parsed::{Code, ScriptRequest};
@@ -89,7 +89,7 @@ pub async fn resolve(node: &Node, pending: PendingScript) -> Result<Command, Rep
 pub fn command(
     node: &Node,
     PendingScript { request, caller }: PendingScript,
-    (script, declared): Resolved,
+    (mut script, declared): Resolved,
 ) -> Result<Command, ReplyError> {
     let flags = declared.unwrap_or_default();
     if declared.is_some() && !flags.is_read_only() {
@@ -101,6 +101,12 @@ pub fn command(
         }
     }
     let limits = manage::limits(node);
+    let extension = manage::extension(node, limits);
+    // A script that comes with its source may never come again, and its leader would first have to ask for it.
+    if extension.is_some() && !matches!(request.code, Code::Source(_)) {
+        node.shards.host.scripts.sources.remember(&script);
+        script = script.without_source();
+    }
     let call = ScriptCall {
         script,
         function: if let Code::Function(name) = request.code { Some(name) } else { None },
@@ -112,7 +118,7 @@ pub fn command(
         ignores_maxmemory: flags.ignores_maxmemory(),
         is_router_full: node.memory.check(&node.cluster).is_err(),
         limits,
-        extension: manage::extension(node, limits),
+        extension,
         seed: node.shards.next_seed(),
         caller,
     };
@@ -136,22 +142,6 @@ pub async fn propose(node: &Node, mut command: Command) -> Result<Outcome, Reply
     Err(ReplyError::CrossShard)
 }
 
-fn calls_of(command: &mut Command) -> Vec<&mut ScriptCall> {
-    let mut calls = Vec::new();
-    match command {
-        Command::Script(call) => calls.push(&mut **call),
-        Command::Transaction(transaction) => {
-            for step in &mut transaction.steps {
-                if let Step::Command(Command::Script(call)) = step {
-                    calls.push(call);
-                }
-            }
-        }
-        _ => {}
-    }
-    calls
-}
-
 /// Addresses the scripts without keys to the shard of `key`, or else to that of the command's other keys, or else to any.
 pub fn route(command: &mut Command, key: Option<StreamKey>, topology: &Topology) {
     let key = key
@@ -160,7 +150,7 @@ pub fn route(command: &mut Command, key: Option<StreamKey>, topology: &Topology)
     let shard = topology.shard_of(key.slot()).filter(|shard| topology.slot_epoch(*shard) == 0);
     let ranges =
         shard.and_then(|shard| topology.shards().get(&shard)).map_or(&[][..], |shard| shard.slots.as_slice());
-    for call in calls_of(command) {
+    for call in command.script_calls_mut() {
         call.routing_key = if call.keys.is_empty() { Some(key.clone()) } else { None };
         call.initial_slots = ranges.iter().map(|range| (range.first(), range.last())).collect();
     }

@@ -3,7 +3,7 @@
 //! A shard rejects a command for a reserved key, or stops a long trim, and skips the rest of the session until the router
 //! has acknowledged that. So the session drains, and all deferred submissions return here. Those of other origins go back
 //! to the front of the intake. Those of the command's origin are parked until the stream has arrived or the trim is
-//! finished, together with all that follow them.
+//! finished, together with all that follow them. A script whose source the leader lacks gets it here, and goes back too.
 //!
 //! Invariant: the submissions of an origin enter the window in their order.
 
@@ -21,7 +21,7 @@ use rivermark_commands::outcome::PartialTrim;
 use rivermark_commands::{Outcome, Rejection};
 use tokio::time::Instant;
 
-use super::encoded::{decode, skip};
+use super::encoded::{FindSource, decode, skip, with_sources};
 use super::intake::Intake;
 use super::origin::Origin;
 use super::submitted::{Reply, Unavailable};
@@ -33,10 +33,18 @@ pub(super) type WatchReservation = Box<dyn Fn(MessageId) -> BoxFuture<'static, b
 /// Executes the rest of a trim, wherever its stream is by then. Resolves to the outcome of the command, if that is known.
 pub type FinishTrim = Box<dyn Fn(PartialTrim) -> BoxFuture<'static, Option<Outcome>> + Send + Sync>;
 
+/// What the node supplies for deferred commands. Each is set once, after the clients were made.
+#[derive(Default)]
+pub(super) struct Helpers {
+    pub finish_trim: OnceLock<FinishTrim>,
+    pub find_source: OnceLock<FindSource>,
+}
+
 /// What the first command of a submission waits for.
 enum Blocker {
     Move(MessageId),
     Trim(Box<PartialTrim>),
+    Source,
 }
 
 enum Unblocked {
@@ -53,22 +61,18 @@ pub(super) struct Backlog {
     /// intake's capacity, or they could crowd out other keys; each connection has its own limit.
     parked: Vec<(Option<MessageId>, Vec<Submission<Reply>>)>,
     watch: WatchReservation,
-    finish_trim: Arc<OnceLock<FinishTrim>>,
+    helpers: Arc<Helpers>,
     watches: FuturesUnordered<BoxFuture<'static, Unblocked>>,
 }
 
 impl Backlog {
-    pub(super) fn new(
-        intake: Arc<Intake>,
-        watch: WatchReservation,
-        finish_trim: Arc<OnceLock<FinishTrim>>,
-    ) -> Self {
+    pub(super) fn new(intake: Arc<Intake>, watch: WatchReservation, helpers: Arc<Helpers>) -> Self {
         Self {
             intake,
             returned: BTreeMap::new(),
             parked: Vec::new(),
             watch,
-            finish_trim,
+            helpers,
             watches: FuturesUnordered::new(),
         }
     }
@@ -136,6 +140,7 @@ impl Backlog {
             let blocker = match own.drain(applied..).next() {
                 Some(Outcome::Rejected(Rejection::Reserved(message_id))) => Some(Blocker::Move(message_id)),
                 Some(Outcome::PartialTrim(partial)) => Some(Blocker::Trim(partial)),
+                Some(Outcome::Rejected(Rejection::SourceMissing)) => Some(Blocker::Source),
                 _ => None,
             };
             submission.caller.applied.append(&mut own);
@@ -157,7 +162,7 @@ impl Backlog {
     /// Skips or parks a submission. Returns it if it may be sent.
     fn skip_or_park(
         &mut self,
-        submission: Submission<Reply>,
+        mut submission: Submission<Reply>,
         blocker: Option<Blocker>,
     ) -> Option<Submission<Reply>> {
         let origin = &submission.caller.origin;
@@ -167,7 +172,7 @@ impl Backlog {
             (Some(Blocker::Trim(partial)), parked) => {
                 debug_assert!(parked.is_none(), "nothing of a parked origin is in the window");
                 let origin = origin.clone();
-                let finished = self.finish_trim.get().map(|finish| finish(*partial));
+                let finished = self.helpers.finish_trim.get().map(|finish| finish(*partial));
                 self.watches.push(Box::pin(async move {
                     Unblocked::Trim(origin, OptionFuture::from(finished).await.flatten())
                 }));
@@ -181,6 +186,16 @@ impl Backlog {
                     self.watches.push(Box::pin(async move { Unblocked::Move(message_id, ended.await) }));
                 }
                 self.parked.push((Some(message_id), vec![submission]));
+            }
+            (Some(Blocker::Source), None) => {
+                let find = self.helpers.find_source.get();
+                match find.and_then(|find| with_sources(&submission.commands, submission.count, find)) {
+                    Some(commands) => {
+                        submission.commands = commands;
+                        return Some(submission);
+                    }
+                    None => submission.caller.refuse(submission.count, Rejection::SourceMissing),
+                }
             }
             (None, None) => return Some(submission),
         }

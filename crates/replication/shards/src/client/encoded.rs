@@ -1,6 +1,7 @@
 //! Commands for one shard, encoded as they are collected.
 
 use std::borrow::Borrow;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rivermark_commands::codec::PartBuilder;
@@ -11,8 +12,13 @@ use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX, COMMAND_BY
 
 use super::submitted::Unavailable;
 
+/// Returns the source of a script or library by its hash.
+pub type FindSource = Box<dyn Fn(&[u8]) -> Option<Bytes> + Send + Sync>;
+
 /// Initial capacity, enough for a few ordinary commands.
 const INITIAL_CAPACITY: usize = 512;
+/// A command of the greatest size with as many bytes of sources. It still fits a message to the leader.
+const WITH_SOURCES_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
 
 /// Encoded commands that fit into one part.
 #[derive(Debug, Default)]
@@ -103,6 +109,29 @@ pub(super) fn skip(commands: Bytes, count: u32, skipped: usize) -> Part {
         }
     }
     rest.finish()
+}
+
+/// Gives the first command the sources that it lacks, and the later ones theirs as far as a part has room. Each source goes with its
+/// first call. `None` if the first command still lacks one, or has become too large.
+pub(super) fn with_sources(commands: &[u8], count: u32, find: &FindSource) -> Option<Vec<u8>> {
+    let mut seen = BTreeSet::new();
+    let mut added_bytes = 0;
+    let mut is_complete = true;
+    let part = as_part(Bytes::copy_from_slice(commands), count).map_commands(|index, command| {
+        if index > 0 && added_bytes >= BATCH_BYTES_TARGET {
+            return;
+        }
+        for call in command.script_calls_mut() {
+            if !seen.insert(call.script.hash.clone()) || call.script.has_source() {
+                continue;
+            }
+            let source = find(&call.script.hash);
+            is_complete &= index > 0 || source.is_some();
+            call.script.source = source.unwrap_or_default();
+            added_bytes += call.script.source.len();
+        }
+    });
+    (is_complete && part.commands.len() <= WITH_SOURCES_BYTES_MAX).then(|| part.commands.into())
 }
 
 fn as_part(commands: Bytes, count: u32) -> Part {

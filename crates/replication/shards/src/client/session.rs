@@ -5,7 +5,7 @@
 //! takes all of them as one part when it wakes. `window` decides what happens to parts.
 
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -16,7 +16,7 @@ use rivermark_types::limits::{BATCHES_IN_FLIGHT_MAX, SESSION_REFRESH_MS};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, timeout};
 
-use super::backlog::{Backlog, FinishTrim};
+use super::backlog::{Backlog, Helpers};
 use super::intake::Intake;
 use super::leader_tracker::{LEADER_SILENCE_TIMEOUT, LeaderSearch, LeaderTracker};
 use super::queries::reservation_ends;
@@ -39,10 +39,10 @@ impl Session {
         ids: SessionIds,
         options: ClientOptions,
         counters: Arc<Counters>,
-        finish_trim: Arc<OnceLock<FinishTrim>>,
+        helpers: Arc<Helpers>,
     ) -> Self {
         let intake = Arc::new(Intake::new(options, Arc::clone(&counters)));
-        let task = Task::new(tracker, ids, Arc::clone(&intake), options, counters, finish_trim);
+        let task = Task::new(tracker, ids, Arc::clone(&intake), options, counters, helpers);
         tokio::spawn(task.run());
         Self { intake }
     }
@@ -108,7 +108,7 @@ impl Task {
         intake: Arc<Intake>,
         options: ClientOptions,
         counters: Arc<Counters>,
-        finish_trim: Arc<OnceLock<FinishTrim>>,
+        helpers: Arc<Helpers>,
     ) -> Self {
         counters.sessions.increase();
         let now = Instant::now();
@@ -117,7 +117,7 @@ impl Task {
             reservation_ends(Arc::clone(&shared.0), message_id, options, Arc::clone(&shared.1)).boxed()
         };
         Self {
-            backlog: Backlog::new(Arc::clone(&intake), Box::new(watch), finish_trim),
+            backlog: Backlog::new(Arc::clone(&intake), Box::new(watch), helpers),
             window: Window::new(ids.next()),
             search: LeaderSearch::new(&tracker),
             pace: Pace::Streaming,
