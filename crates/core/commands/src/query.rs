@@ -137,6 +137,8 @@ pub enum Query {
     PrepareRestore(StreamKey, Bytes),
     /// SCRIPT KILL. The host answers it, with 1 if it has ended a script.
     KillScript,
+    /// Whether the leader is working on a script, so that waiting for it is no reason to give up. The host answers it, with 1 or 0.
+    IsBusy,
 }
 
 wire_enum! {
@@ -189,5 +191,6 @@ wire_enum! {
         75 => Importing,
         76 => PrepareRestore(key, payload),
         77 => KillScript,
+        78 => IsBusy,
     }
 }

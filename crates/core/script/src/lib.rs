@@ -28,7 +28,7 @@ pub use rivermark_lua::{Clock, Clocks};
 use rivermark_lua::{Interpreter, Invocation};
 use rivermark_protocol::Protocol;
 use rivermark_stream::Machine;
-use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard, SizeLimits};
+use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard, SizeLimits, Turns};
 use rivermark_types::StreamKey;
 
 use crate::calls::Calls;
@@ -63,6 +63,7 @@ struct Worker {
 struct ShardRunner {
     runner: Arc<Runner>,
     shortage: Mutex<Shortage>,
+    turns: Mutex<Turns>,
 }
 
 /// Runs the scripts of one batch.
@@ -99,7 +100,11 @@ impl Runner {
     }
 
     pub fn for_shard(self: &Arc<Self>) -> Arc<dyn ScriptRunner> {
-        Arc::new(ShardRunner { runner: Arc::clone(self), shortage: Mutex::default() })
+        Arc::new(ShardRunner {
+            runner: Arc::clone(self),
+            shortage: Mutex::default(),
+            turns: Mutex::default(),
+        })
     }
 
     /// Limits are extended only as far as the machine's memory allows.
@@ -155,7 +160,14 @@ impl ScriptRunner for ShardRunner {
                 sources: BTreeMap::new(),
                 last: None,
             };
-            scripts::evaluate(machine, &batch, unreadable, blobs, run)
+            scripts::evaluate(
+                machine,
+                &batch,
+                unreadable,
+                blobs,
+                run,
+                &mut self.turns.lock().expect("no holder panics"),
+            )
         });
         Ok(evaluated?.encode())
     }

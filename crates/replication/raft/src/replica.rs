@@ -272,6 +272,11 @@ impl Replica {
         self.proposals.unanswered(commands_max, bytes_max)
     }
 
+    /// Whether it runs scripts, or applies the writes of a long one. Both end by themselves.
+    pub fn is_busy_with_scripts(&self) -> bool {
+        self.proposals.running_scripts.lock().is_some() || self.history.is_advancing()
+    }
+
     /// Ends a long script, and returns whether there was one.
     pub fn kill_script(&self) -> bool {
         let running = self.proposals.running_scripts.lock();

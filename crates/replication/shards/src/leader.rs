@@ -128,7 +128,21 @@ impl ShardHost {
         replica_of(&*self.node()?, shard)
     }
 
-    /// For questions about what this node does as the leader, which need no read barrier.
+    /// Answers the questions about what this node does as the leader. They need no read barrier, which a long log entry would hold up.
+    fn answer_about_scripts(
+        &self,
+        shard: ShardId,
+        queries: &[Query],
+    ) -> Option<BoxFuture<'static, QueryAnswer>> {
+        let ask = match queries {
+            [Query::KillScript] => Replica::kill_script,
+            [Query::IsBusy] => Replica::is_busy_with_scripts,
+            _ => return None,
+        };
+        let answer = self.led_replica(shard).map(|replica| vec![Outcome::Integer(ask(&replica).into())]);
+        Some(Box::pin(std::future::ready(answer)))
+    }
+
     fn led_replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
         let replica = self.replica(shard)?;
         let Leadership { is_local_leader, leader, .. } = *replica.leadership().borrow();
@@ -249,10 +263,8 @@ impl LeaderEndpoint for ShardHost {
         vote: Option<FollowerVote>,
         _: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
-        if let [Query::KillScript] = *queries {
-            let killed =
-                self.led_replica(shard).map(|replica| vec![Outcome::Integer(replica.kill_script().into())]);
-            return Box::pin(std::future::ready(killed));
+        if let Some(answer) = self.answer_about_scripts(shard, &queries) {
+            return answer;
         }
         let counters = Arc::clone(&self.counters);
         let links = self.links.get().and_then(Weak::upgrade);

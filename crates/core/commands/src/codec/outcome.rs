@@ -124,6 +124,7 @@ wire_enum! {
         75 => ScriptExceededBase(limit),
         76 => ScriptKilled,
         77 => SourceMissing,
+        78 => Postponed,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

@@ -134,6 +134,8 @@ pub enum Rejection {
     ScriptKilled,
     /// The leader does not know the hash of a script. The router sends the call again with its source.
     SourceMissing,
+    /// The scripts before it have used up the batch. Unlike [`Self::Skipped`], it shows that the leader makes progress.
+    Postponed,
     /// A script has used a key of another shard. If it has declared and used none before, its router sends it to that key's shard.
     ScriptCrossesShards {
         first_key: Option<StreamKey>,
@@ -144,7 +146,7 @@ impl Rejection {
     /// Whether the router sends the command again by itself.
     #[inline]
     pub fn defers(&self) -> bool {
-        matches!(self, Self::Reserved(_) | Self::Skipped | Self::SourceMissing)
+        matches!(self, Self::Reserved(_) | Self::Skipped | Self::SourceMissing | Self::Postponed)
     }
 
     /// Whether a correct command is refused until others have caught up or made room. Programs do not expect that from one command
@@ -217,6 +219,7 @@ impl Rejection {
             | Self::ScriptExceededBase(_)
             | Self::ScriptKilled
             | Self::SourceMissing
+            | Self::Postponed
             | Self::ReadOnly
             | Self::NotFollower
             | Self::ScriptCrossesShards { .. }

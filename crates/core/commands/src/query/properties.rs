@@ -134,7 +134,7 @@ impl Query {
             // It waits too, or a promotion would not resume a stream that the follower is renaming.
             Self::Importing => Keyless, Database(None), Everywhere(Total::Keys), STANDBY, Planned, UNCOUNTED, Unknown;
             Self::PrepareRestore(key, _) => one(key), Named, Owner, PREPARED_RESTORE, Planned, UNCOUNTED, Unknown;
-            Self::KillScript => Keyless, Named, Everywhere(Total::Sum), LONG_SCRIPTS, Exempt, UNCOUNTED, Unknown;
+            Self::KillScript | Self::IsBusy => Keyless, Named, Everywhere(Total::Sum), LONG_SCRIPTS, Exempt, UNCOUNTED, Unknown;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED, Unknown;
         }
     }

@@ -45,7 +45,7 @@ impl From<&Rejection> for ReplyError {
             Rejection::Reserved(message) => Self::KeyReserved(text(&message.shard_pair.from)),
             Rejection::Resharded => Self::Resharded,
             Rejection::Fenced => Self::Fenced,
-            Rejection::Skipped => Self::Skipped,
+            Rejection::Skipped | Rejection::Postponed => Self::Skipped,
             Rejection::MoveContended => Self::MoveContended,
             Rejection::Displaced(key) => Self::Displaced(key.name().clone()),
             Rejection::PolicyNeedsAckWait => Self::PolicyNeedsAckWait,

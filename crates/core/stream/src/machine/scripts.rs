@@ -8,8 +8,9 @@
 
 mod progress;
 mod shard;
+mod turns;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_commands::codec::encode_command;
 use rivermark_commands::command::{Evaluated, ScriptCall};
@@ -17,10 +18,12 @@ use rivermark_commands::script::ScriptLimit;
 use rivermark_commands::{
     Batch, BlobResult, Blobs, Command, MissingBlob, Outcome, Part, Rejection, Unreadable,
 };
+use rivermark_types::SessionId;
 use rivermark_types::limits::{BATCH_BYTES_MAX, BATCH_BYTES_TARGET, EXTENDED_BATCH_BYTES_MAX};
 
 use self::shard::Recording;
 pub use self::shard::{Earned, ScriptShard, SizeLimits};
+pub use self::turns::Turns;
 use crate::commands::Change;
 use crate::commands::transaction::evaluated;
 use crate::damage;
@@ -66,6 +69,10 @@ struct Evaluation<'a> {
     decoded: &'a DecodedBatch<'a>,
     unreadable: &'a Unreadable,
     interpreter: &'a mut dyn Interpret,
+    turns: &'a mut Turns,
+    /// The session that may run a script although the batch has had its time, and those that have run one.
+    favoured: Option<SessionId>,
+    served: BTreeSet<SessionId>,
     /// By the index of the command.
     results: BTreeMap<usize, Evaluated>,
     output_bytes: usize,
@@ -78,12 +85,16 @@ impl Evaluation<'_> {
         if let Some(known) = self.results.get(&index) {
             return evaluated::apply(change, known);
         }
-        let is_first = self.results.is_empty();
-        if !is_first && !self.has_capacity() || self.is_tainted {
+        if self.is_tainted {
             return Ok(Outcome::Rejected(Rejection::Skipped));
         }
         let command = &self.decoded.commands[index];
         let has_extension = command.script_calls().all(|call| call.extension.is_some());
+        let postponed = if has_extension { Rejection::Postponed } else { Rejection::Skipped };
+        let is_first = self.results.is_empty();
+        if !self.take_turn(self.session_of(index), is_first) {
+            return Ok(self.refuse(index, postponed));
+        }
         let mut recording = Recording::new(change, has_extension);
         let begun = self.interpreter.begin_command(command);
         let result =
@@ -98,18 +109,42 @@ impl Evaluation<'_> {
                 return Ok(outcome);
             }
             Ok(_) if is_first => Rejection::ScriptExceeded(ScriptLimit::Output),
-            Ok(_) => Rejection::Skipped,
+            Ok(_) => postponed,
             Err(Abort::Refused(rejection)) => rejection,
             Err(Abort::Missing(missing)) => self.damage(missing, change.context.blobs)?,
         };
         let rejection = self.interpreter.refuse(rejection);
         self.is_tainted = recording.has_written();
-        self.results.insert(index, Evaluated::refusal(position, rejection.clone()));
-        Ok(Outcome::Rejected(rejection))
+        Ok(self.refuse(index, rejection))
     }
 
-    fn has_capacity(&self) -> bool {
-        self.output_bytes < OUTPUT_BYTES_TARGET && self.interpreter.has_time()
+    fn refuse(&mut self, index: usize, rejection: Rejection) -> Outcome {
+        self.results.insert(index, Evaluated::refusal(self.machine.position, rejection.clone()));
+        Outcome::Rejected(rejection)
+    }
+
+    /// Whether a script of this session may begin.
+    fn take_turn(&mut self, session: SessionId, is_first: bool) -> bool {
+        let is_favoured = self.favoured == Some(session) && !self.served.contains(&session);
+        let has_time = is_favoured || self.interpreter.has_time();
+        let may_begin = is_first || has_time && self.output_bytes < OUTPUT_BYTES_TARGET;
+        if may_begin {
+            self.served.insert(session);
+            self.turns.note_served(session);
+        } else if !self.served.contains(&session) {
+            self.turns.note_postponed(session);
+        }
+        may_begin
+    }
+
+    fn session_of(&self, mut index: usize) -> SessionId {
+        for part in &self.decoded.batch.parts {
+            match index.checked_sub(part.count as usize) {
+                Some(rest) => index = rest,
+                None => return part.session,
+            }
+        }
+        unreachable!("the command is in the batch")
     }
 
     /// Whether the log entry has room for more output.
@@ -147,19 +182,23 @@ pub fn evaluate(
     unreadable: &Unreadable,
     blobs: &dyn Blobs,
     interpreter: &mut dyn Interpret,
+    turns: &mut Turns,
 ) -> BlobResult<Batch> {
     let decoded = &DecodedBatch::new(batch);
     if !decoded.commands.iter().any(Command::has_script) {
         return Ok(batch.clone());
     }
     if machine.missing_for(decoded.with_migration()).is_some() {
-        return evaluate(machine, &separate_attach(machine, batch), unreadable, blobs, interpreter);
+        return evaluate(machine, &separate_attach(machine, batch), unreadable, blobs, interpreter, turns);
     }
     let mut evaluation = Evaluation {
         machine,
         decoded,
         unreadable,
         interpreter,
+        favoured: turns.next(|session| batch.parts.iter().any(|part| part.session == session)),
+        turns,
+        served: BTreeSet::new(),
         results: BTreeMap::new(),
         output_bytes: 0,
         is_tainted: false,

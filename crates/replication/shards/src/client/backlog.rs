@@ -5,6 +5,9 @@
 //! to the front of the intake. Those of the command's origin are parked until the stream has arrived or the trim is
 //! finished, together with all that follow them. A script whose source the leader lacks gets it here, and goes back too.
 //!
+//! A leader postpones the scripts for which its batch has no time left. The origins then take turns, so that one client's scripts do not
+//! hold up all others.
+//!
 //! Invariant: the submissions of an origin enter the window in their order.
 
 use std::collections::BTreeMap;
@@ -60,6 +63,8 @@ pub(super) struct Backlog {
     /// For each waiting origin, the move or `None` for a trim, and at least one submission. They do not count against the
     /// intake's capacity, or they could crowd out other keys; each connection has its own limit.
     parked: Vec<(Option<MessageId>, Vec<Submission<Reply>>)>,
+    /// Whether the leader has postponed one of the returned submissions.
+    is_postponed: bool,
     watch: WatchReservation,
     helpers: Arc<Helpers>,
     watches: FuturesUnordered<BoxFuture<'static, Unblocked>>,
@@ -71,6 +76,7 @@ impl Backlog {
             intake,
             returned: BTreeMap::new(),
             parked: Vec::new(),
+            is_postponed: false,
             watch,
             helpers,
             watches: FuturesUnordered::new(),
@@ -137,6 +143,10 @@ impl Backlog {
                 submission.caller.succeed(own);
                 continue;
             };
+            self.is_postponed |= own[applied] == Outcome::Rejected(Rejection::Postponed);
+            if applied > 0 {
+                submission.caller.note_served();
+            }
             let blocker = match own.drain(applied..).next() {
                 Some(Outcome::Rejected(Rejection::Reserved(message_id))) => Some(Blocker::Move(message_id)),
                 Some(Outcome::PartialTrim(partial)) => Some(Blocker::Trim(partial)),
@@ -157,6 +167,9 @@ impl Backlog {
         let all = returned.chain(withdrawn.into_iter().map(|submission| (submission, None)));
         let free = all.filter_map(|(submission, blocker)| self.skip_or_park(submission, blocker)).collect();
         self.intake.put_back(free);
+        if std::mem::take(&mut self.is_postponed) {
+            self.intake.take_turns();
+        }
     }
 
     /// Skips or parks a submission. Returns it if it may be sent.

@@ -32,6 +32,7 @@ pub struct EncodedCommands {
     full: Vec<Piece>,
     open: Piece,
     has_too_large: bool,
+    pub(super) has_scripts: bool,
     /// The encoded route, which precedes each command.
     prefix: Vec<u8>,
 }
@@ -78,6 +79,7 @@ impl EncodedCommands {
             self.full.push(std::mem::replace(&mut self.open, next));
         }
         self.open.count += 1;
+        self.has_scripts |= command.has_script();
         Ok(())
     }
 

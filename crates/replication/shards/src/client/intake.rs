@@ -1,6 +1,6 @@
 //! The queue of submissions for a shard's session, and the limits at which it applies backpressure.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +64,10 @@ impl Intake {
 
     /// Queues commands. The session keeps the order of the calls.
     pub(super) fn submit(&self, origin: &Origin, commands: EncodedCommands) -> SubmitFuture {
+        let has_scripts = commands.has_scripts;
+        if has_scripts && origin.turn() == 0 {
+            origin.end_turn();
+        }
         let pieces = match commands.into_pieces() {
             Ok(pieces) => pieces,
             Err(error) => return SubmitFuture::failed(error),
@@ -71,7 +75,7 @@ impl Intake {
         let since = Instant::now();
         let mut queue = self.queue.lock();
         let mut replies = pieces.map(|Piece { bytes: commands, count }| {
-            let (caller, replied) = Reply::new(origin);
+            let (caller, replied) = Reply::new(origin, has_scripts);
             self.counters.commands.add(u64::from(count));
             self.counters.queued_commands.add(u64::from(count));
             self.counters.queued_bytes.add(commands.len() as u64);
@@ -146,6 +150,21 @@ impl Intake {
         let mut queue = self.queue.lock();
         for submission in submissions.into_iter().rev() {
             queue.submissions.push_front(submission);
+        }
+    }
+
+    /// For a leader that is working through more scripts than fit a batch. Each origin keeps its order, and all wait anew.
+    pub(super) fn take_turns(&self) {
+        let now = Instant::now();
+        let mut queue = self.queue.lock();
+        // Another shard's session may end an origin's turn at any moment, so each is read once.
+        let mut turns = BTreeMap::new();
+        queue.submissions.make_contiguous().sort_by_cached_key(|submission| {
+            let origin = &submission.caller.origin;
+            *turns.entry(origin.address()).or_insert_with(|| origin.turn())
+        });
+        for submission in &mut queue.submissions {
+            submission.since = now;
         }
     }
 

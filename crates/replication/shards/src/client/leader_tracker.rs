@@ -9,9 +9,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
+use rivermark_commands::{Outcome, Query};
 use rivermark_raft::{FollowerVote, Replica};
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use super::submitted::Unavailable;
 use crate::counters::Counters;
@@ -19,6 +21,9 @@ use crate::endpoint::LeaderEndpoint;
 
 /// If a leader has not answered for this long, the other replicas are asked about it.
 pub(crate) const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(500);
+/// After such a silence, the leader is asked this often whether it is busy.
+const BUSY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const BUSY_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
@@ -110,6 +115,19 @@ impl LeaderTracker {
             }
             wrong
         });
+    }
+
+    /// Resolves once the leader says that it is working on a script. One of the previous release does not understand the question.
+    pub(crate) async fn leader_is_busy(self: Arc<Self>) {
+        loop {
+            sleep(BUSY_CHECK_INTERVAL).await;
+            let leader = self.presumed_leader.borrow().or_else(|| (self.directory.leader)(self.shard));
+            let Some(endpoint) = leader.and_then(|leader| self.endpoint(leader)) else { continue };
+            let answer = endpoint.query(self.shard, [Query::IsBusy].into(), None, Arc::default());
+            if timeout(BUSY_ANSWER_TIMEOUT, answer).await == Ok(Ok(vec![Outcome::Integer(1)])) {
+                return;
+            }
+        }
     }
 
     /// `silent` has not responded for a long time. Asks the other replicas who leads, and accepts the first answer that

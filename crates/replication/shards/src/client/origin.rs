@@ -1,20 +1,44 @@
 //! Groups the submissions that must not overtake each other: those of one connection.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// Only the order of the turns matters, so all shards can share the count.
+static LAST_TURN: AtomicU64 = AtomicU64::new(0);
 
 /// Once a submission has failed, the later ones of its origin are skipped, at every shard. A client that acknowledges a job
 /// behind the write of its result would otherwise lose the job.
 #[derive(Clone, Debug, Default)]
-pub struct Origin(Arc<AtomicBool>);
+pub struct Origin(Arc<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    has_failed: AtomicBool,
+    turn: AtomicU64,
+}
 
 impl Origin {
     pub fn has_failed(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+        self.0.has_failed.load(Ordering::Acquire)
     }
 
     pub fn fail(&self) {
-        self.0.store(true, Ordering::Release);
+        self.0.has_failed.store(true, Ordering::Release);
+    }
+
+    /// When scripts wait for a leader, the lowest turn goes first. An origin that has never sent a script has 0.
+    pub(super) fn turn(&self) -> u64 {
+        self.0.turn.load(Ordering::Relaxed)
+    }
+
+    /// Equal only for equal origins, as long as both exist.
+    pub(super) fn address(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+
+    /// Puts it behind all other origins.
+    pub(super) fn end_turn(&self) {
+        self.0.turn.store(LAST_TURN.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
 }
 

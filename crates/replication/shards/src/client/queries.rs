@@ -27,11 +27,20 @@ pub(super) async fn query(
     tokio::pin!(in_flight);
     loop {
         let before = arrived.load(Ordering::Relaxed);
-        match timeout(options.retry_timeout(), &mut in_flight).await {
-            Ok(answer) => return answer,
-            // An answer that is still arriving over a slow link is not a failure.
-            Err(_) if arrived.load(Ordering::Relaxed) > before => {}
-            Err(_) => return Err(tracker.unavailable()),
+        // A read waits while the writes of a long script are applied.
+        let leader_is_busy = async {
+            sleep(LEADER_SILENCE_TIMEOUT).await;
+            Box::pin(Arc::clone(&tracker).leader_is_busy()).await;
+        };
+        tokio::select! {
+            biased;
+            answer = &mut in_flight => return answer,
+            waited = timeout(options.retry_timeout(), leader_is_busy) => {
+                // An answer that is still arriving over a slow link is not a failure either.
+                if waited.is_err() && arrived.load(Ordering::Relaxed) == before {
+                    return Err(tracker.unavailable());
+                }
+            }
         }
     }
 }

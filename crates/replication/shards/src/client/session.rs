@@ -86,6 +86,10 @@ struct Task {
     reported_leader: Option<NodeId>,
     /// Set while other replicas are asked about a silent leader.
     leader_lookup: Option<BoxFuture<'static, ()>>,
+    /// Set from a silence of the leader until it answers, or says that it is busy.
+    busy_check: Option<BoxFuture<'static, ()>>,
+    /// When it last said so. The time before that does not count towards the timeout.
+    busy_at: Instant,
     /// When the window last sent or received something.
     active: Instant,
     /// Fires when something is due, or earlier, because it is never postponed.
@@ -98,6 +102,7 @@ enum SessionEvent {
     LocalLeader(Option<Option<NodeId>>),
     PresumedLeaderChanged,
     LeaderLookupDone,
+    LeaderBusy,
     Timer,
 }
 
@@ -126,6 +131,8 @@ impl Task {
             local_leaders: tracker.local_leaders(),
             reported_leader: None,
             leader_lookup: None,
+            busy_check: None,
+            busy_at: now,
             active: now,
             timer: Box::pin(tokio::time::sleep_until(now + REFRESH)),
             tracker,
@@ -161,6 +168,10 @@ impl Task {
                     self.leader_lookup = None;
                     self.active = Instant::now();
                 }
+                SessionEvent::LeaderBusy => {
+                    self.busy_check = None;
+                    self.busy_at = Instant::now();
+                }
                 SessionEvent::Timer => self.timer_fired(),
             }
         }
@@ -175,6 +186,7 @@ impl Task {
             leader = next_of(&mut self.local_leaders) => SessionEvent::LocalLeader(leader),
             Ok(()) = self.presumed_leader.changed() => SessionEvent::PresumedLeaderChanged,
             () = done(&mut self.leader_lookup) => SessionEvent::LeaderLookupDone,
+            () = done(&mut self.busy_check) => SessionEvent::LeaderBusy,
             () = &mut self.timer => SessionEvent::Timer,
         }
     }
@@ -271,6 +283,7 @@ impl Task {
     }
 
     fn leader_answered(&mut self) {
+        self.busy_check = None;
         self.pace = Pace::Streaming;
         self.active = Instant::now();
         self.search.succeeded(&self.tracker);
@@ -312,7 +325,7 @@ impl Task {
     fn set_timer(&mut self) {
         let mut at = self.active + REFRESH;
         if let Some(oldest) = self.window.oldest() {
-            at = at.min(oldest + self.retry_timeout);
+            at = at.min(oldest.max(self.busy_at) + self.retry_timeout);
         }
         if self.window.outstanding() > 0 && self.leader_lookup.is_none() {
             at = at.min(self.active + LEADER_SILENCE_TIMEOUT);
@@ -327,7 +340,7 @@ impl Task {
 
     fn timer_fired(&mut self) {
         let now = Instant::now();
-        if let Some(limit) = now.checked_sub(self.retry_timeout) {
+        if let Some(limit) = now.checked_sub(self.retry_timeout).filter(|limit| *limit >= self.busy_at) {
             self.expire(limit);
         }
         let silent_for = now - self.active;
@@ -336,6 +349,10 @@ impl Task {
             && self.leader_lookup.is_none()
         {
             self.leader_lookup = Some(self.tracker.suspect(self.search.target()));
+            self.busy_check.get_or_insert_with(|| Arc::clone(&self.tracker).leader_is_busy().boxed());
+        }
+        if self.window.is_empty() {
+            self.busy_check = None;
         }
         if silent_for >= REFRESH {
             self.active = now;
@@ -393,9 +410,9 @@ async fn next_of(leaders: &mut Option<BoxStream<'static, Option<NodeId>>>) -> Op
     }
 }
 
-async fn done(leader_lookup: &mut Option<BoxFuture<'static, ()>>) {
-    match leader_lookup {
-        Some(leader_lookup) => leader_lookup.await,
+async fn done(work: &mut Option<BoxFuture<'static, ()>>) {
+    match work {
+        Some(work) => work.await,
         None => std::future::pending().await,
     }
 }

@@ -81,18 +81,30 @@ type Answered = (Vec<Outcome>, Vec<Command>);
 pub(super) struct Reply {
     sender: oneshot::Sender<Result<Answered, Unavailable>>,
     pub(super) origin: Origin,
+    has_scripts: bool,
     /// The outcomes of the first commands, if the shard has deferred the others.
     pub(super) applied: Vec<Outcome>,
     pub(super) refused: Vec<Command>,
 }
 
 impl Reply {
-    pub(super) fn new(origin: &Origin) -> (Self, ReplyReceiver) {
+    pub(super) fn new(origin: &Origin, has_scripts: bool) -> (Self, ReplyReceiver) {
         let (sender, replied) = oneshot::channel();
-        (Self { sender, origin: origin.clone(), applied: Vec::new(), refused: Vec::new() }, replied)
+        (
+            Self { sender, origin: origin.clone(), has_scripts, applied: Vec::new(), refused: Vec::new() },
+            replied,
+        )
+    }
+
+    /// The shard has applied some of the commands, or all.
+    pub(super) fn note_served(&self) {
+        if self.has_scripts {
+            self.origin.end_turn();
+        }
     }
 
     pub(super) fn succeed(mut self, mut outcomes: Vec<Outcome>) {
+        self.note_served();
         if !self.applied.is_empty() {
             self.applied.append(&mut outcomes);
             outcomes = self.applied;
