@@ -33,6 +33,7 @@ mod value;
 use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
 use crate::codec::wire_enum;
+use crate::script::Publish;
 
 pub use bound::Bound;
 pub use claiming::{ClaimReply, DeliveryTime, Force, NackDetails, NackMode, XAutoClaim, XClaim, XNack};
@@ -97,6 +98,8 @@ pub enum Command {
     Packed(PackedWrites),
     /// Among those writes: the script has got this TIME, in microseconds. The next one must get a later one.
     ScriptTime(u64),
+    /// PUBLISH, among those writes or in a transaction. The machine numbers the message, and the leader sends it once it is applied.
+    Publish(Publish),
     /// EVAL or EVALSHA of a lock script that release 0.4.0 knows.
     Lock(Box<Lock>),
     /// DEL and UNLINK. The outcome is how many of the keys existed.
@@ -197,6 +200,7 @@ wire_enum! {
         59 => SetRole(role),
         60 => Packed(writes),
         61 => ScriptTime(micros),
+        62 => Publish(message),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

@@ -1,6 +1,8 @@
-//! Side effects of apply, for the host to execute. Only the leader's host acts on them; other replicas drop them.
+//! Side effects of apply, for the host to execute. Only the leader's host acts on them.
 
 use rivermark_types::{DatabaseIndex, GroupName, StreamKey};
+
+use crate::script::Publish;
 
 /// A change that a blocked reader or the outbox relay may be waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,4 +29,6 @@ pub enum Effect {
     PartsOverdue,
     /// The shard has gained or lost slots, so every blocked reader must run again.
     SlotsChanged,
+    /// A message with its number. Every replica keeps the latest, in case it leads before they are sent.
+    Published(u64, Publish),
 }

@@ -81,6 +81,8 @@ pub enum Outcome {
     Loss(Box<Loss>),
     Value(ValueOutcome),
     Script(Box<ScriptOutcome>),
+    /// The number of a message in its shard. The router replaces it by the number of receivers, once the message is sent.
+    Published(u64),
 }
 
 impl From<ValueOutcome> for Outcome {
@@ -139,6 +141,7 @@ impl Outcome {
             | Self::KeyVersions(_)
             | Self::Integers(_)
             | Self::WatchFailed
+            | Self::Published(_)
             | Self::Rejected(_)
             | Self::PartialTrim(_)
             | Self::Waiting { .. }

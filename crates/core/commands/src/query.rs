@@ -139,6 +139,9 @@ pub enum Query {
     KillScript,
     /// Whether the leader is working on a script, so that waiting for it is no reason to give up. The host answers it, with 1 or 0.
     IsBusy,
+    /// Waits until the leader has sent the messages with these numbers, or without numbers all that it has applied. The host answers it,
+    /// with the receivers of each.
+    Published(Vec<u64>),
 }
 
 wire_enum! {
@@ -192,5 +195,6 @@ wire_enum! {
         76 => PrepareRestore(key, payload),
         77 => KillScript,
         78 => IsBusy,
+        79 => Published(numbers),
     }
 }

@@ -139,7 +139,10 @@ pub struct ScriptOutcome {
 /// What the router of a script has yet to publish, count and log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScriptReport {
+    /// Before cluster version 11, the router publishes the messages.
     pub messages: Vec<Publish>,
+    /// From then on the leader does, and the reply waits until the message with this number is sent.
+    pub last_message: Option<u64>,
     pub counts: Vec<CallCount>,
     /// The calls that were denied, and those for MONITOR, the slow log or the audit log.
     pub calls: Vec<TracedCall>,
@@ -184,7 +187,7 @@ wire_struct! {
     ScriptLimits { time_ms, memory_bytes }
     Extension { caps, revision }
     ScriptOutcome { reply, report }
-    ScriptReport { messages, counts, calls, log, colocated }
+    ScriptReport { messages, counts, calls, log, last_message: extended, colocated }
     Publish { is_for_shard, channel, payload }
     CallCount { name, calls, failed, rejected, micros }
     TracedCall { database, words, micros, has_failed }

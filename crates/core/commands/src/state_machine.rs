@@ -66,6 +66,11 @@ pub trait StateMachine: Tiered + Any + Send + Sync {
         0
     }
 
+    /// How many messages the log has had. It is the number of the next one.
+    fn published(&self) -> u64 {
+        0
+    }
+
     /// Increases whenever a key is changed or removed. Only differences are meaningful.
     fn changes(&self) -> u64 {
         0

@@ -44,6 +44,8 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
         Outcome::Loss(loss) => writer.frame(&policy::loss(&loss)),
         Outcome::KeyType(kind) => writer.simple(kind.name()),
         Outcome::Value(outcome) => value::write(outcome, writer),
+        // A migration has split its transaction, so nobody has counted the receivers.
+        Outcome::Published(_) => writer.integer(0),
         Outcome::Script(outcome) => writer.encoded(&outcome.reply),
         Outcome::Keys(keys) => write_keys(keys, writer),
         Outcome::ScanPage(page) => scan_page(page, writer),

@@ -7,7 +7,7 @@ use rivermark_commands::outcome::{KeyType, ScanPage};
 use rivermark_commands::query::Scan;
 use rivermark_commands::script::{CallCount, Publish, ScriptLimit, ScriptReport, TracedCall};
 use rivermark_commands::{Command, Outcome, Query};
-use rivermark_lua::{Aborted, Allowance, Clock, Host};
+use rivermark_lua::{Aborted, Allowance, Host};
 use rivermark_protocol::commands::parsed::{ConnectionCommand, KeyspaceScan, NodeCommand, ScanRequest};
 use rivermark_protocol::commands::{CommandFlags, resolve, table};
 use rivermark_protocol::reply::write_outcome;
@@ -19,6 +19,7 @@ use rivermark_stream::scripts::{Abort, Earned, ScriptShard};
 use rivermark_types::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, KeyPosition, Random, StreamKey};
 
+use crate::Runner;
 use crate::extension::time_for;
 
 /// Calls and lines of the log are reported until they take this much, because they enter the shard's log.
@@ -32,7 +33,7 @@ pub(crate) struct Calls<'a, 's, 'c> {
     shard: &'a mut ScriptShard<'s, 'c>,
     /// `None` if the user may do everything.
     permissions: Option<&'a Permissions>,
-    clock: &'a Clock,
+    runner: &'a Runner,
     /// A SELECT lasts until the script ends.
     database: DatabaseIndex,
     random: Random,
@@ -70,7 +71,7 @@ impl Host for Calls<'_, '_, '_> {
                 return Ok(());
             }
         };
-        let began = (self.clock)();
+        let began = self.runner.now();
         match self.execute(authorised, writer) {
             Ok(()) => {}
             Err(Failure::Reply(error)) => writer.error(&error),
@@ -79,7 +80,7 @@ impl Host for Calls<'_, '_, '_> {
                 return Err(Aborted);
             }
         }
-        let micros = (self.clock)().saturating_sub(began).as_micros() as u64;
+        let micros = self.runner.now().saturating_sub(began).as_micros() as u64;
         let has_failed = out.starts_with(b"-");
         let count = self.count_of(spec.name);
         count.calls += 1;
@@ -112,13 +113,13 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         call: &'a ScriptCall,
         shard: &'a mut ScriptShard<'s, 'c>,
         permissions: Option<&'a Permissions>,
-        clock: &'a Clock,
+        runner: &'a Runner,
     ) -> Self {
         let mut calls = Self {
             call,
             shard,
             permissions,
-            clock,
+            runner,
             database: call.caller.database,
             random: Random::new(call.seed),
             time_us: None,
@@ -291,14 +292,19 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         })
     }
 
-    /// The router publishes the message once the script is committed, so it has no receivers yet.
+    /// The message is sent only once the script is committed, so the reply counts the subscribers that are known now.
     fn publish(&mut self, message: Publish) -> Result<Frame, Failure> {
-        self.message_bytes += ITEM_BYTES + message.channel.len() + message.payload.len();
-        if self.message_bytes > SCRIPT_OUTPUT_BYTES_MAX {
-            return Err(Failure::Abort(ScriptLimit::Output.into()));
+        let subscribers = self.runner.count_subscribers.get().map_or(0, |count| count(&message));
+        if self.call.extension.is_some() {
+            self.report.last_message = Some(self.shard.publish(message).map_err(Failure::Abort)?);
+        } else {
+            self.message_bytes += ITEM_BYTES + message.channel.len() + message.payload.len();
+            if self.message_bytes > SCRIPT_OUTPUT_BYTES_MAX {
+                return Err(Failure::Abort(ScriptLimit::Output.into()));
+            }
+            self.report.messages.push(message);
         }
-        self.report.messages.push(message);
-        Ok(Frame::Integer(0))
+        Ok(Frame::Integer(subscribers.cast_signed()))
     }
 
     fn redis_version(&self) -> RedisVersion {

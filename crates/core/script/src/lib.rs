@@ -13,14 +13,14 @@ mod tests;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use rivermark_acl::Permissions;
 use rivermark_cluster::User;
 use rivermark_commands::command::ScriptCall;
-use rivermark_commands::script::{KillSwitch, Script, ScriptLimit, ScriptOutcome};
+use rivermark_commands::script::{KillSwitch, Publish, Script, ScriptLimit, ScriptOutcome};
 use rivermark_commands::{
     Batch, BlobResult, Blobs, Command, Outcome, Part, Rejection, ScriptRunner, StateMachine, Unreadable,
 };
@@ -43,6 +43,8 @@ const CACHED_USERS_MAX: usize = 256;
 /// How much of a name a [`Refusal`] has.
 const REPORTED_NAME_BYTES_MAX: usize = 128;
 
+pub type CountSubscribers = Box<dyn Fn(&Publish) -> u64 + Send + Sync>;
+
 /// The interpreters of a node. It has as many as shards have ever run scripts at the same time.
 pub struct Runner {
     pub sources: Sources,
@@ -52,6 +54,7 @@ pub struct Runner {
     /// The memory that the machine had left a moment ago.
     spare_bytes: AtomicUsize,
     on_refusal: Box<dyn Fn(Refusal) + Send + Sync>,
+    count_subscribers: OnceLock<CountSubscribers>,
 }
 
 struct Worker {
@@ -96,6 +99,7 @@ impl Runner {
             withheld: Mutex::default(),
             spare_bytes,
             on_refusal,
+            count_subscribers: OnceLock::new(),
         }
     }
 
@@ -105,6 +109,11 @@ impl Runner {
             shortage: Mutex::default(),
             turns: Mutex::default(),
         })
+    }
+
+    /// For the reply to PUBLISH.
+    pub fn count_subscribers_with(&self, count: CountSubscribers) {
+        self.count_subscribers.get_or_init(|| count);
     }
 
     /// Limits are extended only as far as the machine's memory allows.
@@ -226,7 +235,7 @@ impl Interpret for BatchRun<'_> {
         };
         let Worker { interpreter, permissions } = self.worker;
         let permissions = call.caller.user.as_ref().map(|(_, encoded)| permissions_of(permissions, encoded));
-        let mut calls = Calls::new(call, shard, permissions, &self.shard.runner.clocks.elapsed);
+        let mut calls = Calls::new(call, shard, permissions, &self.shard.runner);
         self.kill_switch.begin_script();
         let reply = interpreter.run(&invocation, &mut calls);
         let is_killed = self.kill_switch.end_script();

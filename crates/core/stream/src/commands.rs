@@ -30,7 +30,8 @@ use std::slice::from_ref;
 
 use rivermark_commands::command::{Command, Route, Settings, Slice};
 use rivermark_commands::outcome::{Outcome, Rejection};
-use rivermark_commands::{BlobResult, Tally, table};
+use rivermark_commands::script::Publish;
+use rivermark_commands::{BlobResult, Effect, Tally, table};
 use rivermark_types::limits::{
     DATABASES, KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, LIGHT_STEPS_MAX, SLICE_ENTRIES,
 };
@@ -71,6 +72,7 @@ pub(crate) struct Change<'a> {
     pub stamp: UnixMillis,
     pub time_epoch: &'a mut u32,
     pub script_time_us: &'a mut u64,
+    pub published: &'a mut u64,
     pub trim_budget: TrimBudget,
     /// Set within a transaction that can no longer be refused.
     pub is_admitted: bool,
@@ -121,6 +123,7 @@ impl Change<'_> {
             stamp: self.stamp,
             time_epoch: &mut 0,
             script_time_us: &mut 0,
+            published: &mut 0,
             trim_budget: TrimBudget::FULL,
             is_admitted: false,
             is_import: false,
@@ -218,6 +221,14 @@ impl Change<'_> {
         stream
     }
 
+    /// Returns the number of the message.
+    pub fn publish(&mut self, message: &Publish) -> u64 {
+        let number = *self.published;
+        *self.published += 1;
+        self.effects.push(Effect::Published(number, message.clone()));
+        number
+    }
+
     /// Removes a key if its deadline has been reached.
     pub fn expire(&mut self, key: &StreamKey) {
         if self.keyspace.object(key).is_some_and(|object| !object.is_alive_at(self.stamp)) {
@@ -298,6 +309,7 @@ table! {
         Command::Evaluated(it) => evaluated::apply(change, it), evaluated::steps(view, it), evaluated::access(view, accesses, it);
         Command::Packed(it) => evaluated::apply_packed(change, it), LIGHT_STEPS_MAX + 1, accesses.is_unknown = true;
         Command::ScriptTime(it) => { *change.script_time_us = *it; Ok(Outcome::Done) }, 1, ();
+        Command::Publish(it) => Ok(Outcome::Published(change.publish(it))), 1, ();
         Command::Lock(it) => Ok(value::lock::apply(change, it).unwrap_or_else(Outcome::Rejected)), it.keys.len() as u64, ();
         Command::Rename(it) => Ok(rename::rename(change, it)), 1, accesses.replaced.push(&it.to);
         Command::Copy(it) => Ok(rename::copy(change, it)), 1, accesses.replaced.push(&it.to);

@@ -79,6 +79,8 @@ pub struct Machine {
     pub(crate) position: u64,
     /// The last TIME that a script has got.
     pub(crate) script_time_us: u64,
+    /// How many messages scripts and transactions have published.
+    pub(crate) published: u64,
     /// The id that was issued last.
     pub(crate) last_blob: BlobId,
     /// This limit is the same on all replicas. Only tests lower it.
@@ -117,6 +119,7 @@ impl Machine {
             time_epoch: 0,
             position: 0,
             script_time_us: 0,
+            published: 0,
             last_blob: BlobId::default(),
             section_blocks_max: SECTION_BLOCKS_MAX,
             numbering: Arc::default(),
@@ -268,6 +271,7 @@ impl Machine {
                 settings: &mut self.settings,
                 time_epoch: &mut self.time_epoch,
                 script_time_us: &mut self.script_time_us,
+                published: &mut self.published,
                 effects,
                 tally,
                 context,

@@ -112,6 +112,10 @@ impl StateMachine for Machine {
         self.position
     }
 
+    fn published(&self) -> u64 {
+        self.published
+    }
+
     fn changes(&self) -> u64 {
         self.keyspace.changes()
     }

@@ -78,8 +78,8 @@ impl Script {
             steps.extend(script.writes.into_iter().map(Step::Command));
         } else if let Command::Packed(writes) = command {
             return writes.iter().try_for_each(|write| self.push(write?));
-        } else if matches!(command, Command::ScriptTime(_)) {
-            // It changes no key.
+        } else if matches!(command, Command::ScriptTime(_) | Command::Publish(_)) {
+            // They change no key.
         } else if command.has_script() {
             // No replica applies it, and its router has sent it again.
         } else if let Some(line) = values::line(&command, self.stamp) {

@@ -71,6 +71,7 @@ impl Node {
         let pubsub = Arc::new(PubSub::new(
             Arc::clone(&config),
             Arc::clone(&cluster),
+            &host,
             Arc::clone(&clients.reply_budget),
             count_slow,
         ));

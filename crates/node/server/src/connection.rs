@@ -639,7 +639,7 @@ impl Connection {
         }
     }
 
-    /// Publishes the messages of scripts before their replies. The scripts are committed, so that goes on if the client leaves.
+    /// Publishes the messages of scripts before their replies, as routers do before cluster version 11.
     fn publish_first(&mut self, messages: Vec<Publish>, answered: Completion) {
         let pubsub = Arc::clone(&self.node.pubsub);
         let publishing = tokio::spawn(async move { pubsub.publish(messages).await }.boxed());

@@ -19,6 +19,8 @@ pub enum Method {
     PubSub = 3,
     /// A router listens to a node: it sends `ListenerMessage`s of `proto/peer`, and gets `PubSubRequest`s.
     Listen = 4,
+    /// A node or router tells a node about its subscribers: it sends `SubscriberCounts` of `proto/peer`, and gets nothing.
+    CountSubscribers = 5,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ pub(crate) mod intake;
 pub(crate) mod leader_tracker;
 pub(crate) mod origin;
 pub(crate) mod polling;
+mod published;
 pub(crate) mod queries;
 mod replica_reads;
 pub(crate) mod session;
@@ -104,7 +105,9 @@ impl ShardClients {
 
     /// Like [`Self::submit`], and the commands never overtake earlier ones of the same origin.
     pub fn submit_from(&self, origin: &Origin, shard: ShardId, commands: EncodedCommands) -> SubmitFuture {
-        self.client(shard).session.intake.submit(origin, commands)
+        let client = self.client(shard);
+        let reads = commands.may_publish.then(|| Arc::clone(&client.reads));
+        client.session.intake.submit(origin, commands).waiting_for_messages(reads)
     }
 
     /// Submits one command when there is capacity, and waits for its outcome.

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rivermark_commands::codec::Reader;
+use rivermark_commands::script::Publish;
 use rivermark_commands::{
     Command, Effect, Outcome, Part, PartBuilder, Query, Rejection, ScriptRunner, Tally,
 };
@@ -29,7 +30,7 @@ use rivermark_raft::{
 use rivermark_script::{Clock, Clocks, Runner};
 use rivermark_stream::Machine;
 use rivermark_stream::damage;
-use rivermark_types::{NodeId, SessionId, ShardId};
+use rivermark_types::{NodeId, SessionId, ShardId, Term};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
@@ -44,6 +45,7 @@ use crate::blocking::leader_waiters::LeaderWaiters;
 use crate::leader::confirmation::read_barrier;
 use crate::leader::queries::{Effort, answer};
 use crate::link::Links;
+use crate::messages::LoggedMessages;
 
 pub struct ShardHost {
     /// Set when the node has started. The node needs the host before that, to send it the effects.
@@ -59,6 +61,7 @@ pub struct ShardHost {
     /// The setting `maxmemory` as of a moment ago.
     pub memory_max: AtomicU64,
     pub scripts: Arc<Runner>,
+    pub messages: Arc<LoggedMessages>,
 }
 
 impl ShardHost {
@@ -68,6 +71,7 @@ impl ShardHost {
         let on_refusal = Box::new(move |refusal| counting.refused_scripts.record(refusal));
         Arc::new(Self {
             scripts: Arc::new(Runner::new(script_clocks(), on_refusal)),
+            messages: Arc::default(),
             node: OnceLock::new(),
             links: OnceLock::new(),
             waiters_by_shard: RwLock::default(),
@@ -128,19 +132,22 @@ impl ShardHost {
         replica_of(&*self.node()?, shard)
     }
 
-    /// Answers the questions about what this node does as the leader. They need no read barrier, which a long log entry would hold up.
-    fn answer_about_scripts(
-        &self,
-        shard: ShardId,
-        queries: &[Query],
-    ) -> Option<BoxFuture<'static, QueryAnswer>> {
-        let ask = match queries {
-            [Query::KillScript] => Replica::kill_script,
-            [Query::IsBusy] => Replica::is_busy_with_scripts,
-            _ => return None,
-        };
-        let answer = self.led_replica(shard).map(|replica| vec![Outcome::Integer(ask(&replica).into())]);
-        Some(Box::pin(std::future::ready(answer)))
+    /// Answers a question about what this node does as the leader. It needs no read barrier, which a long log entry would hold up.
+    fn answer_as_leader(&self, shard: ShardId, query: Query) -> BoxFuture<'static, QueryAnswer> {
+        let replica = self.led_replica(shard);
+        let messages = Arc::clone(&self.messages);
+        Box::pin(async move {
+            let replica = replica?;
+            Ok(vec![match query {
+                Query::Published(numbers) => Outcome::Integers(
+                    messages.wait(&replica, &numbers).await.ok_or(Refusal::NotLeader { leader: None })?,
+                ),
+                Query::KillScript => Outcome::Integer(replica.kill_script().into()),
+                _ => {
+                    Outcome::Integer((replica.is_busy_with_scripts() || messages.is_working(&replica)).into())
+                }
+            }])
+        })
     }
 
     fn led_replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
@@ -263,8 +270,8 @@ impl LeaderEndpoint for ShardHost {
         vote: Option<FollowerVote>,
         _: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
-        if let Some(answer) = self.answer_about_scripts(shard, &queries) {
-            return answer;
+        if let [query @ (Query::KillScript | Query::IsBusy | Query::Published(_))] = &*queries {
+            return self.answer_as_leader(shard, query.clone());
         }
         let counters = Arc::clone(&self.counters);
         let links = self.links.get().and_then(Weak::upgrade);
@@ -356,6 +363,14 @@ impl EffectSink for ShardHost {
         if let Some(waiters) = self.waiters_by_shard.read().get(&shard) {
             waiters.redirect_all();
         }
+    }
+
+    fn published(&self, shard: ShardId, messages: &[(u64, Publish)], leads: bool) {
+        self.messages.push(shard, messages, leads);
+    }
+
+    fn term_began(&self, shard: ShardId, term: Term, published: u64) {
+        self.messages.begin_term(shard, term, published);
     }
 
     fn script_runner(&self) -> Option<Arc<dyn ScriptRunner>> {

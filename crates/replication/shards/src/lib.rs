@@ -20,6 +20,7 @@ pub mod counters;
 mod endpoint;
 mod leader;
 pub mod link;
+pub mod messages;
 mod refused_scripts;
 mod wiring;
 

@@ -129,6 +129,8 @@ pub enum Mutant {
     RepeatResentPop,
     /// The promotion of a standby leaves its streams suspended.
     PromoteWithoutResuming,
+    /// A leader sends the messages of a chunk of its log in the reverse order.
+    ReverseLoggedMessages,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

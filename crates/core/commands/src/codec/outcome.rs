@@ -51,6 +51,7 @@ wire_enum! {
         30 => Value(outcome),
         31 => Script(outcome),
         32 => Changes(changes),
+        33 => Published(number),
         ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
-    ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, LONG_SCRIPTS, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES,
-    RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
+    ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, LOGGED_MESSAGES, LONG_SCRIPTS, MACHINE_VERSION,
+    ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -119,6 +119,7 @@ impl Command {
             Self::Evaluated(it) => it.keys(), Named, Owner, SCRIPTS, ALLOW_OOM, Planned, Whole, DATA;
             Self::Packed(_) => Keyless, Database(None), Everywhere, LONG_SCRIPTS, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::ScriptTime(_) => Keyless, Named, Everywhere, LONG_SCRIPTS, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Publish(_) => Keyless, Named, Everywhere, LOGGED_MESSAGES, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Lock(it) =>
                 RequestKeys::List(it.keys.iter()), Named, Owner, VALUES, matches!(it.action, LockAction::Acquire(_)), Planned, Whole, NO_DATA;
             Self::Delete(keys) =>

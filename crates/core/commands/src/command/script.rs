@@ -131,6 +131,12 @@ impl Command {
         }
     }
 
+    #[inline]
+    pub fn may_publish(&self) -> bool {
+        matches!(self, Self::Script(_) | Self::Publish(_))
+            || matches!(self, Self::Transaction(it) if it.commands().any(Self::may_publish))
+    }
+
     /// Whether a leader must replace it by an [`Evaluated`].
     #[inline]
     pub fn has_script(&self) -> bool {

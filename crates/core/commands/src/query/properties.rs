@@ -1,8 +1,9 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, LONG_SCRIPTS, ORDERED_OUTBOX, OUTBOX, PREPARED_RESTORE,
-    QUEUES, READ_INDEX, RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS, WHOLE_TYPES,
+    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, LOGGED_MESSAGES, LONG_SCRIPTS, ORDERED_OUTBOX, OUTBOX,
+    PREPARED_RESTORE, QUEUES, READ_INDEX, RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS,
+    WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
 
@@ -135,6 +136,7 @@ impl Query {
             Self::Importing => Keyless, Database(None), Everywhere(Total::Keys), STANDBY, Planned, UNCOUNTED, Unknown;
             Self::PrepareRestore(key, _) => one(key), Named, Owner, PREPARED_RESTORE, Planned, UNCOUNTED, Unknown;
             Self::KillScript | Self::IsBusy => Keyless, Named, Everywhere(Total::Sum), LONG_SCRIPTS, Exempt, UNCOUNTED, Unknown;
+            Self::Published(_) => Keyless, Named, Everywhere(Total::Sum), LOGGED_MESSAGES, Exempt, UNCOUNTED, Unknown;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED, Unknown;
         }
     }

@@ -6,9 +6,9 @@ use rivermark_commands::command::{
 };
 use rivermark_commands::query::QuerySpread;
 use rivermark_commands::{Command, Outcome};
-use rivermark_types::{ShardId, StreamKey};
+use rivermark_types::{ShardId, Slot, StreamKey};
 
-use super::{Join, Plan, Unroutable, owner, plan_command, plan_query};
+use super::{Join, Plan, Unroutable, owner, plan_command, plan_query, single_shard};
 
 /// A transaction, split by shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,12 +41,19 @@ pub fn plan_transaction(
 ) -> Result<TransactionPlan, Unroutable> {
     let mut plan = TransactionPlan { parts: Vec::new(), join: StepsJoin::default() };
     let needs_one_shard = needs_one_shard(&transaction);
+    let has_messages = transaction.commands().any(|command| matches!(command, Command::Publish(_)));
+    if has_messages && transaction.watches.is_empty() {
+        plan.part_of(first_shard(&transaction.steps, topology)?);
+    }
     for watch in transaction.watches {
         let part = plan.part_of(owner(watch.0.slot(), topology)?);
         plan.parts[part].1.watches.push(watch);
     }
     for step in transaction.steps {
         match step {
+            Step::Command(message @ Command::Publish(_)) => {
+                plan.add(single_shard(plan.parts[0].0, message), Step::Command);
+            }
             Step::Command(command) => {
                 let is_indivisible = is_indivisible(&command);
                 let planned = plan_command(command, topology)?;
@@ -59,6 +66,15 @@ pub fn plan_transaction(
         }
     }
     if needs_one_shard && plan.parts.len() > 1 { Err(Unroutable::CrossShard) } else { Ok(plan) }
+}
+
+/// The shard of the first step that needs one. Messages need none, and go with that step.
+fn first_shard(steps: &[Step], topology: &Topology) -> Result<ShardId, Unroutable> {
+    match steps.iter().find(|step| !matches!(step, Step::Command(Command::Publish(_)))) {
+        Some(Step::Command(command)) => Ok(plan_command(command.clone(), topology)?.parts[0].0),
+        Some(Step::Query(query)) => Ok(plan_query(query.clone(), topology)?.parts[0].0),
+        None => owner(Slot::of(b""), topology),
+    }
 }
 
 /// Two keys of different slots that the transaction needs on one shard. It fails once a migration separates them.

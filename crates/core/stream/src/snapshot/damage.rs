@@ -268,6 +268,7 @@ fn restore_and_load_refuse_records_that_refer_to_blobs() {
             counters,
             position: 0,
             script_time_us: 0,
+            published: 0,
             records,
             value_type: None,
             deadline: None,

@@ -44,6 +44,7 @@ pub struct Snapshot {
     time_epoch: u32,
     position: u64,
     script_time_us: u64,
+    published: u64,
     losses: Losses,
     terms: TermTimes,
     removed_keys: Option<RemovedKeys>,
@@ -71,6 +72,7 @@ impl Machine {
             time_epoch: self.time_epoch,
             position: self.position,
             script_time_us: self.script_time_us,
+            published: self.published,
             losses: self.keyspace.losses.clone(),
             terms: self.keyspace.terms.clone(),
             removed_keys: self.keyspace.removed_keys.clone(),
@@ -141,6 +143,7 @@ impl Snapshot {
             .chain((self.time_epoch > 0).then(|| Record::of(tag::TIME_EPOCH, &self.time_epoch)))
             .chain((self.position > 0).then(|| Record::of(tag::POSITION, &self.position)))
             .chain((self.script_time_us > 0).then(|| Record::of(tag::SCRIPT_TIME, &self.script_time_us)))
+            .chain((self.published > 0).then(|| Record::of(tag::PUBLISHED, &self.published)))
             .chain(self.removed_keys.iter().map(|removed| Record::of(tag::REMOVED_KEYS, removed)))
             .chain((self.queues.assigned.epoch > 0).then(|| Record::of(tag::ROLE, &self.queues.assigned)))
             .chain((!self.losses.is_empty()).then(|| Record::of(tag::LOSSES, &self.losses)))

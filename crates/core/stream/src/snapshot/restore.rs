@@ -41,6 +41,7 @@ pub struct SnapshotRestore {
     time_epoch: u32,
     position: u64,
     script_time_us: u64,
+    published: u64,
     object: ObjectRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -107,6 +108,7 @@ impl SnapshotRestore {
                     time_epoch: self.time_epoch,
                     position: self.position,
                     script_time_us: self.script_time_us,
+                    published: self.published,
                     ..Machine::new(settings)
                 })
             }
@@ -136,6 +138,7 @@ impl SnapshotRestore {
             tag::TIME_EPOCH => self.time_epoch = u32::decode(&mut reader)?,
             tag::POSITION => self.position = u64::decode(&mut reader)?,
             tag::SCRIPT_TIME => self.script_time_us = u64::decode(&mut reader)?,
+            tag::PUBLISHED => self.published = u64::decode(&mut reader)?,
             tag::REMOVED_KEYS => self.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?),
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
             tag::ROLE => self.queues.assigned = WireValue::decode(&mut reader)?,

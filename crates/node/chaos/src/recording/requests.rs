@@ -202,6 +202,7 @@ impl Translation<'_> {
             | Command::Evaluated(_)
             | Command::Packed(_)
             | Command::ScriptTime(_)
+            | Command::Publish(_)
             | Command::Merge(_)
             | Command::Configure(_)
             | Command::Bound(_)

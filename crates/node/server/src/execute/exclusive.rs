@@ -125,6 +125,15 @@ pub async fn perform(
     task: Task,
     first_attempt: Option<FirstAttempt>,
 ) -> TaskResult {
+    let task = match task {
+        // A transaction over several shards publishes after its commit, which must go on if its client leaves.
+        Task::Exec(prepared) if transaction::has_messages(&prepared.replies) => {
+            let execution =
+                tokio::spawn(async move { transaction::execute(&node, &client, *prepared).await });
+            return execution.await.map_or(TaskResult::Abandoned, TaskResult::Answer);
+        }
+        task => task,
+    };
     let client = &*client;
     let shards = &node.shards;
     let node = &*node;

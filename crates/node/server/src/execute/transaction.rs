@@ -3,6 +3,7 @@
 //! The commands that touch keys become one [`Transaction`]. Within one shard that is one command and one log entry, which is
 //! applied as a whole, or not at all if a watched key has changed. For several shards see [`super::outbox`]. Commands that need no
 //! shard (PING, SELECT, CLIENT …) run in order when EXEC is dispatched, and their replies take their places among the others.
+//! Messages are steps of a transaction on one shard.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_request::{Caller, Prepared};
 use rivermark_router::{colocated_keys, plan_transaction};
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, versions};
 
 use super::scripts;
 use crate::clients::Client;
@@ -259,6 +260,33 @@ async fn add_scripts(
     Ok(())
 }
 
+/// Makes steps of the messages, if the transaction has one shard. They are then part of its commit. Otherwise they are published after it.
+fn add_messages(node: &Node, transaction: &mut Transaction, replies: &mut [QueuedReply]) {
+    let topology = node.shards.topology();
+    if !has_messages(replies) || topology.version() < versions::LOGGED_MESSAGES {
+        return;
+    }
+    if !transaction.has_script()
+        && !plan_transaction(transaction.clone(), &topology).is_ok_and(|plan| plan.parts.len() == 1)
+    {
+        return;
+    }
+    let mut others = std::mem::take(&mut transaction.steps).into_iter();
+    for (.., source) in replies {
+        match std::mem::replace(source, Source::NextStep) {
+            Source::NextStep => transaction.steps.extend(others.next()),
+            Source::Node(NodeCommand::Publish(message)) => {
+                transaction.steps.push(Step::Command(Command::Publish(message)))
+            }
+            other => *source = other,
+        }
+    }
+}
+
+pub(crate) fn has_messages(replies: &[QueuedReply]) -> bool {
+    replies.iter().any(|(.., source)| matches!(source, Source::Node(NodeCommand::Publish(_))))
+}
+
 /// Returns the outcomes of each part.
 async fn apply(
     node: &Node,
@@ -309,6 +337,7 @@ async fn run(node: &Node, client: &Client, mut prepared: PreparedTransaction) ->
     if let Err(answer) = Box::pin(add_scripts(node, &mut transaction, &mut replies)).await {
         return answer;
     }
+    add_messages(node, &mut transaction, &mut replies);
     let outcomes = match plan_and_apply(node, &transaction).await {
         Ok(outcomes) => outcomes,
         Err(answer) => return answer,

@@ -26,6 +26,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, WatchSender, alias};
+use rivermark_commands::script::Publish;
 use rivermark_commands::{Applied, ApplyError, Attempt, Blobs, Effect, ScriptRunner, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
@@ -35,11 +36,11 @@ use rivermark_tiering::Fetcher;
 use rivermark_tiering::{
     Amender, CopyingBlobs, EntryBlobs, InheritedDamage, LoggedAttach, MachineCell, ReplicaHistory,
 };
-use rivermark_types::{ReplicaId, SessionId, ShardId, UnixMillis};
+use rivermark_types::{ReplicaId, SessionId, ShardId, Term, UnixMillis};
 
 use crate::replica::leadership::Leadership;
-use crate::replica::mutant_faults;
 use crate::replica::snapshot::{self, Installed, SnapshotBuilder, SnapshotData};
+use crate::replica::{convert, mutant_faults};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
 #[cfg(test)]
@@ -60,6 +61,12 @@ pub trait EffectSink: Send + Sync + 'static {
     fn tally(&self, shard: ShardId, tally: &Tally);
     /// This node no longer leads the shard, and must send its waiters elsewhere.
     fn leadership_lost(&self, shard: ShardId);
+
+    /// Receives the messages of one batch on every replica, with their numbers.
+    fn published(&self, _shard: ShardId, _messages: &[(u64, Publish)], _leads: bool) {}
+
+    /// Every replica has applied the first entry of a term, behind so many messages.
+    fn term_began(&self, _shard: ShardId, _term: Term, _published: u64) {}
 
     /// Without a runner, no batch with a script is ever applied.
     fn script_runner(&self) -> Option<Arc<dyn ScriptRunner>> {
@@ -151,11 +158,18 @@ impl Applier {
             *self.cell.applied_next.borrow() <= entry.log_id.index,
             "`applied_next` never runs ahead of the machine"
         );
-        let (answer, effects, tally) = match entry.payload {
+        let (answer, mut effects, tally) = match entry.payload {
             EntryPayload::Blank => {
                 let mut machine = self.cell.machine.write();
                 machine.begin_term();
                 machine.note_applied(entry.log_id.index);
+                let published = machine.published();
+                drop(machine);
+                self.observers.effects.term_began(
+                    self.shard,
+                    convert::leader_to_log(entry.log_id.leader_id).term,
+                    published,
+                );
                 (None, Vec::new(), Tally::default())
             }
             EntryPayload::Membership(membership) => {
@@ -169,6 +183,10 @@ impl Applier {
         };
         self.last_applied = Some(entry.log_id);
         self.cell.applied_next.send_replace(entry.log_id.index + 1);
+        let messages = take_messages(&mut effects);
+        if !messages.is_empty() {
+            self.observers.effects.published(self.shard, &messages, responder.is_some() || self.cell.leads());
+        }
         if answer.is_some() {
             self.publish_metadata();
         }
@@ -304,6 +322,15 @@ impl Applier {
     fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() }
     }
+}
+
+fn take_messages(effects: &mut Vec<Effect>) -> Vec<(u64, Publish)> {
+    let taken = effects.extract_if(.., |effect| matches!(effect, Effect::Published(..)));
+    taken
+        .filter_map(|effect| {
+            if let Effect::Published(number, message) = effect { Some((number, message)) } else { None }
+        })
+        .collect()
 }
 
 fn invalid(error: ApplyError) -> io::Error {

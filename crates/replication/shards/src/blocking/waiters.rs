@@ -154,7 +154,7 @@ impl Waiters {
                     self.dirty.insert(key.clone());
                 }
             }
-            Effect::StreamPosted | Effect::PartsOverdue => {}
+            Effect::StreamPosted | Effect::PartsOverdue | Effect::Published(..) => {}
             Effect::SlotsChanged => self.dirty.extend(self.queues.keys().cloned()),
             Effect::Flushed(database) | Effect::PartlyFlushed(database) => {
                 let flushed = |key: &&StreamKey| database.is_none_or(|database| key.database() == database);

@@ -33,6 +33,7 @@ pub struct EncodedCommands {
     open: Piece,
     has_too_large: bool,
     pub(super) has_scripts: bool,
+    pub(super) may_publish: bool,
     /// The encoded route, which precedes each command.
     prefix: Vec<u8>,
 }
@@ -79,7 +80,10 @@ impl EncodedCommands {
             self.full.push(std::mem::replace(&mut self.open, next));
         }
         self.open.count += 1;
-        self.has_scripts |= command.has_script();
+        if command.may_publish() {
+            self.may_publish = true;
+            self.has_scripts |= command.has_script();
+        }
         Ok(())
     }
 

@@ -56,7 +56,7 @@ impl ReplicaReads {
         Box::pin(self.forward(queries)).await
     }
 
-    async fn forward(&self, queries: Arc<[Query]>) -> Result<Vec<Outcome>, Unavailable> {
+    pub(super) async fn forward(&self, queries: Arc<[Query]>) -> Result<Vec<Outcome>, Unavailable> {
         queries::query(Arc::clone(&self.tracker), queries, self.options, Arc::clone(&self.counters)).await
     }
 

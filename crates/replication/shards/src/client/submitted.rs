@@ -1,14 +1,19 @@
 //! The outcomes of submitted commands.
 
+use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::ShardId;
 use tokio::sync::oneshot;
 
 use super::origin::Origin;
+use super::published;
+use super::replica_reads::ReplicaReads;
 
 /// Why a command or query was not served in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,12 +70,19 @@ impl ClientOptions {
 }
 
 /// A future of the outcomes of submitted commands.
-#[derive(Debug)]
 #[must_use = "without it the outcomes are lost"]
 pub struct SubmitFuture {
     state: SubmitState,
     outcomes: Vec<Outcome>,
     refused: Vec<Command>,
+    /// Set if the commands may publish.
+    reads: Option<Arc<ReplicaReads>>,
+}
+
+impl fmt::Debug for SubmitFuture {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SubmitFuture").finish_non_exhaustive()
+    }
 }
 
 /// The outcomes of a submission, and those of its commands that were refused for their slot epoch or for load.
@@ -132,20 +144,24 @@ impl Reply {
 
 pub(super) type ReplyReceiver = oneshot::Receiver<Result<Answered, Unavailable>>;
 
-#[derive(Debug)]
 enum SubmitState {
     /// In the order of submission. `first` is awaited.
     Queued {
         first: ReplyReceiver,
         rest: std::vec::IntoIter<ReplyReceiver>,
     },
+    Publishing(BoxFuture<'static, Result<Vec<Outcome>, Unavailable>>),
     Failed(Unavailable),
     Done,
 }
 
 impl SubmitFuture {
     fn new(state: SubmitState) -> Self {
-        Self { state, outcomes: Vec::new(), refused: Vec::new() }
+        Self { state, outcomes: Vec::new(), refused: Vec::new(), reads: None }
+    }
+
+    pub(super) fn waiting_for_messages(self, reads: Option<Arc<ReplicaReads>>) -> Self {
+        Self { reads, ..self }
     }
 
     pub(super) fn queued(first: ReplyReceiver, rest: Vec<ReplyReceiver>) -> Self {
@@ -175,6 +191,7 @@ impl Future for SubmitFuture {
             let this = &mut *self;
             let (first, rest) = match &mut this.state {
                 SubmitState::Queued { first, rest } => (first, rest),
+                SubmitState::Publishing(waiting) => return waiting.as_mut().poll(context),
                 SubmitState::Failed(error) => return Poll::Ready(Err(error.clone())),
                 SubmitState::Done => return Poll::Ready(Ok(Vec::new())),
             };
@@ -196,10 +213,17 @@ impl Future for SubmitFuture {
             } else {
                 this.outcomes.extend(outcomes);
             }
-            match rest.next() {
-                Some(next) => *first = next,
-                None => return Poll::Ready(Ok(std::mem::take(&mut this.outcomes))),
+            if let Some(next) = rest.next() {
+                *first = next;
+                continue;
             }
+            let outcomes = std::mem::take(&mut this.outcomes);
+            let Some(reads) = this.reads.take() else { return Poll::Ready(Ok(outcomes)) };
+            let numbers = published::numbers_in(&outcomes);
+            if numbers.is_empty() {
+                return Poll::Ready(Ok(outcomes));
+            }
+            this.state = SubmitState::Publishing(Box::pin(published::wait(reads, numbers, outcomes)));
         }
     }
 }

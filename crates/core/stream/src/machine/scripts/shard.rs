@@ -2,7 +2,7 @@
 
 use rivermark_commands::codec::{encode_command, encode_outcome};
 use rivermark_commands::command::{PackedWrites, Route, ScriptCall, Step};
-use rivermark_commands::script::ScriptLimit;
+use rivermark_commands::script::{Publish, ScriptLimit};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_types::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use rivermark_types::{SLOT_COUNT, Slot, StreamKey, UnixMillis};
@@ -127,6 +127,18 @@ impl ScriptShard<'_, '_> {
         } else {
             Ok(outcome)
         }
+    }
+
+    /// Adds a message to the writes, and returns its number. The call must have an extension.
+    ///
+    /// # Errors
+    /// The output is too large.
+    pub fn publish(&mut self, message: Publish) -> Result<u64, Abort> {
+        let number = *self.change.published;
+        // The clone's effects are dropped, so it only counts the message.
+        *self.change.published += 1;
+        self.recording.add_write(Command::Publish(message));
+        self.recording.check_output().map(|()| number)
     }
 
     fn now(&self) -> UnixMillis {

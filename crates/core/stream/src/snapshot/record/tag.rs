@@ -68,3 +68,4 @@ pub const LOSSES: u8 = 61;
 pub const TERMS: u8 = 62;
 pub const IDENTITY: u8 = 63;
 pub const SCRIPT_TIME: u8 = 64;
+pub const PUBLISHED: u8 = 65;

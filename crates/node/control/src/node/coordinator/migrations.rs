@@ -19,7 +19,7 @@ use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::cluster::settings::shard_settings;
 use rivermark_server::cluster::shards::Shards;
 use rivermark_shards::poll;
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, versions};
 use tokio::time::{Instant, sleep, timeout};
 
 const LOG_TARGET: &str = "rivermark_server::node::coordinator::migrations";
@@ -28,6 +28,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long the first fence may hold up cross-shard work. It doubles with each consecutive abort, for slow clusters.
 const FENCE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const FENCE_TIMEOUT_MAX: Duration = Duration::from_secs(4);
+/// Enough for a leader to skip a node that does not respond.
+const MESSAGES_TIMEOUT: Duration = Duration::from_secs(3);
 /// A router may learn this late that a shard is retired, and still get answers to all its retries.
 const TOPOLOGY_LAG_MAX: Duration = Duration::from_secs(2);
 
@@ -119,6 +121,14 @@ impl<'a> Driver<'a> {
             let began = Instant::now();
             self.propose(source, topology.detach_command(migration)).await?;
             tracing::debug!(target: LOG_TARGET, id, %source, "detached slots");
+            if topology.version() >= versions::LOGGED_MESSAGES {
+                // The target's messages must not overtake those of the source. Clients wait for the slots, so it does not wait long.
+                let _ = timeout(
+                    MESSAGES_TIMEOUT,
+                    self.shards.clients.query(source, [Query::Published(Vec::new())]),
+                )
+                .await;
+            }
             self.propose(target, topology.attach_command(migration)).await?;
             tracing::debug!(target: LOG_TARGET, id, %target, "attached slots");
             self.change(ClusterCommand::SwitchSlots(id)).await?;

@@ -8,12 +8,16 @@ use prost::Message;
 use rivermark_cluster::settings::Redirects;
 use rivermark_config::Config;
 use rivermark_mux::{Calls, Method};
-use rivermark_protocol::commands::parsed::Topic;
+use rivermark_protocol::commands::parsed::{Publish, Topic};
 use rivermark_router::redirect::{Redirect, redirect};
-use rivermark_types::NodeId;
-use rivermark_wire::peer::{Hello, PubSubRequest, PubSubResponse};
+use rivermark_shards::messages::Position;
+use rivermark_types::{NodeId, ShardId};
+use rivermark_wire::peer::{Hello, LogPosition, PubSubRequest, PubSubResponse, Publication};
+use tokio::time::Instant;
 use tonic::Status;
 
+use super::counts::RemoteCounts;
+use super::gaps::age_us;
 use super::subscribers::Subscribers;
 use crate::clients::reply_budget::ReplyBudget;
 use crate::cluster::handle::ClusterHandle;
@@ -31,6 +35,7 @@ pub(super) struct Local {
     pub config: Arc<Config>,
     pub cluster: Arc<ClusterHandle>,
     pub subscribers: Arc<Subscribers>,
+    pub remote_counts: RemoteCounts,
     pub budget: Arc<ReplyBudget>,
     /// Is told how many subscribers were disconnected for being too slow.
     pub count_slow: Box<dyn Fn(u64) + Send + Sync>,
@@ -49,7 +54,20 @@ pub(super) fn add(total: &mut PubSubResponse, part: PubSubResponse) {
     total.counts.extend(part.counts);
 }
 
+pub(super) fn publication(Publish { is_for_shard, channel, payload }: Publish) -> Publication {
+    Publication { is_for_shard, channel, payload }
+}
+
+pub(super) fn wire_position(shard: ShardId, Position { term, next, committed_by }: Position) -> LogPosition {
+    LogPosition { shard: shard.get(), term: term.get(), next, age_us: age_us(committed_by, Instant::now()) }
+}
+
 impl Local {
+    /// How many subscribers in the cluster would get a message, as far as this node has been told.
+    pub fn count_subscribers(&self, message: &Publish) -> u64 {
+        self.subscribers.receivers(message) + self.remote_counts.receivers(message)
+    }
+
     /// Carries out a request for this process's own clients.
     pub async fn deliver(&self, request: &PubSubRequest) -> PubSubResponse {
         let limit = self.config.client_output_buffer_limit.get().pubsub();

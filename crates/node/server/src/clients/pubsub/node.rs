@@ -10,24 +10,30 @@ use parking_lot::Mutex;
 use rivermark_mux::{Inbox, Method, Routes};
 use rivermark_protocol::ReplyError;
 use rivermark_shards::link::peer::check_hello;
+use rivermark_shards::messages::LoggedMessages;
 use rivermark_types::NodeId;
-use rivermark_wire::peer::{Gap, Hello, ListenerMessage, PubSubRequest, PubSubResponse};
+use rivermark_wire::peer::{
+    Gap, Hello, ListenerMessage, LogPosition, PubSubRequest, PubSubResponse, SubscriberCounts,
+};
 use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
-use super::gaps::{Gaps, Report, age_us};
+use super::gaps::{Gaps, Report, age_us, time_of};
 use super::listeners::Listeners;
-use super::local::{Local, add, timeout};
+use super::local::{Local, add, timeout, wire_position};
+use super::positions::Positions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// After so many polls in a row that reach no majority, the node is cut off.
 const FAILED_POLLS_MAX: u32 = 3;
 
 pub(super) struct NodePart {
-    local: Arc<Local>,
+    pub local: Arc<Local>,
+    pub logged: Arc<LoggedMessages>,
     listeners: Listeners,
     gaps: Mutex<Gaps>,
+    positions: Mutex<Positions>,
     /// When each node last called. A node that has just started may have subscribers before the others see that it is up.
     called_at: Mutex<BTreeMap<NodeId, Instant>>,
     /// Held during a delivery, so that a request which was given up is not mixed with the next one.
@@ -35,10 +41,12 @@ pub(super) struct NodePart {
 }
 
 impl NodePart {
-    pub fn new(local: Arc<Local>) -> Self {
+    pub fn new(local: Arc<Local>, logged: Arc<LoggedMessages>) -> Self {
         let gaps = Mutex::new(Gaps::new(local.cluster.raft.session_seed()));
         Self {
             local,
+            logged,
+            positions: Mutex::default(),
             listeners: Listeners::default(),
             gaps,
             called_at: Mutex::default(),
@@ -52,7 +60,7 @@ impl NodePart {
         let (up, mut down): (Vec<_>, Vec<_>) = others.iter().partition(|node| self.is_up(**node));
         // A node that was removed may return before it has disconnected its subscribers.
         down.extend(self.called_at.lock().keys().filter(|node| !others.contains(node)));
-        let publishes = !request.messages.is_empty();
+        let publishes = !request.messages.is_empty() || request.position.is_some();
         if publishes && up.len() < needed {
             return Err(ReplyError::PublishRefused);
         } else if publishes {
@@ -83,6 +91,9 @@ impl NodePart {
                 () = self.listeners.any() => {}
             }
             self.local.cluster.raft.caught_up().await;
+            for position in self.sent_positions() {
+                self.take_position(&position, None, 0);
+            }
             let (others, needed) = self.others();
             let reached = self.call_all(&others, &PubSubRequest::default()).await.len();
             failed = if reached < needed { failed + 1 } else { 0 };
@@ -97,6 +108,15 @@ impl NodePart {
     pub fn add_to(self: &Arc<Self>, routes: Routes) -> Routes {
         let serving = Arc::clone(self);
         let listened = Arc::clone(self);
+        let counting = Arc::clone(self);
+        let routes = routes.with(Method::CountSubscribers, move |mut messages: Inbox<SubscriberCounts>| {
+            let part = Arc::clone(&counting);
+            async move {
+                part.check(messages.try_next().await?.unwrap_or_default().hello.as_ref())?;
+                let serving = tokio::spawn(async move { part.local.remote_counts.serve(messages).await });
+                Ok(stream::once(serving).map(|_| Ok::<_, Status>(())))
+            }
+        });
         let routes = routes.with(Method::PubSub, move |mut requests: Inbox<PubSubRequest>| {
             let part = Arc::clone(&serving);
             async move {
@@ -133,7 +153,21 @@ impl NodePart {
             return Err(Status::aborted("later messages have overtaken these"));
         }
         let response = self.deliver(&request, turn).await;
-        Ok(PubSubResponse { gap: Some(self.gaps.lock().report_to(caller, Instant::now())), ..response })
+        let is_poll = request.messages.is_empty() && request.query.is_none();
+        let positions = if is_poll { self.sent_positions() } else { Vec::new() };
+        Ok(PubSubResponse {
+            gap: Some(self.gaps.lock().report_to(caller, Instant::now())),
+            positions,
+            ..response
+        })
+    }
+
+    fn sent_positions(&self) -> Vec<LogPosition> {
+        let replicas = self.local.cluster.raft.replicas();
+        replicas
+            .iter()
+            .filter_map(|replica| Some(wire_position(replica.shard(), self.logged.sent(replica)?)))
+            .collect()
     }
 
     /// Carries out a request for this node's clients and the routers that listen to it.
@@ -142,17 +176,35 @@ impl NodePart {
         request: &PubSubRequest,
         turn: tokio::sync::MutexGuard<'_, ()>,
     ) -> PubSubResponse {
-        if request.messages.is_empty() && request.query.is_none() {
-            return PubSubResponse::default();
+        let count = request.messages.len();
+        let skipped = request
+            .position
+            .map_or(0, |position| self.take_position(&position, request.repeated_from, count));
+        let messages = request.messages[skipped..].to_vec();
+        let new = PubSubRequest { messages, query: request.query.clone(), ..PubSubRequest::default() };
+        let mut total = PubSubResponse::default();
+        if !new.messages.is_empty() || new.query.is_some() {
+            let of_routers = self.listeners.ask(&new, timeout(request, 0));
+            total = self.local.deliver(&new).await;
+            drop(turn);
+            for response in of_routers.await {
+                add(&mut total, response);
+            }
         }
-        let forwarded = PubSubRequest { gap: None, ..request.clone() };
-        let of_routers = self.listeners.ask(&forwarded, timeout(request, 0));
-        let mut total = self.local.deliver(request).await;
-        drop(turn);
-        for response in of_routers.await {
-            add(&mut total, response);
-        }
+        total.receivers.splice(..0, std::iter::repeat_n(0, skipped));
         total
+    }
+
+    /// Returns how many of the messages are not new. As for any gap, the subscribers are disconnected under the lock.
+    fn take_position(&self, position: &LogPosition, repeated_from: Option<u64>, count: usize) -> usize {
+        let mut positions = self.positions.lock();
+        let now = Instant::now();
+        let admission = positions.admit(position, repeated_from, count, now);
+        let missed = Gap { age_us: Some(position.age_us), ..Gap::default() };
+        if let Some(at) = time_of(&missed, now).filter(|_| admission.is_gap) {
+            self.close_at_gap(at, now);
+        }
+        admission.skipped
     }
 
     /// Returns the responses that came in time.
@@ -163,6 +215,9 @@ impl NodePart {
             let response =
                 self.local.call(&calls, node, PubSubRequest { gap, ..request.clone() }).await.ok()?;
             self.take_gap(node, response.gap.as_ref());
+            for position in &response.positions {
+                self.take_position(position, None, 0);
+            }
             Some((node, response))
         };
         let calls = nodes.iter().map(|node| tokio::time::timeout(timeout(request, 1), call(*node)));
@@ -175,12 +230,17 @@ impl NodePart {
         let now = Instant::now();
         let report = gap.map_or(Report::Known, |gap| gaps.take_report(from, gap, now));
         if let Report::New(at) = report {
-            self.local.subscribers.close_at_gap(at);
-            let gap = Some(Gap { age_us: Some(age_us(at, now)), ..Gap::default() });
-            // Each router gets it before any later message, or its call ends.
-            drop(self.listeners.ask(&PubSubRequest { gap, ..PubSubRequest::default() }, Duration::ZERO));
+            self.positions.lock().forget_before(at);
+            self.close_at_gap(at, now);
         }
         report
+    }
+
+    fn close_at_gap(&self, at: Instant, now: Instant) {
+        self.local.subscribers.close_at_gap(at);
+        let gap = Some(Gap { age_us: Some(age_us(at, now)), ..Gap::default() });
+        // Each router gets it before any later message, or its call ends.
+        drop(self.listeners.ask(&PubSubRequest { gap, ..PubSubRequest::default() }, Duration::ZERO));
     }
 
     fn skip(&self, nodes: &[NodeId]) -> Vec<u64> {

@@ -5,19 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::{join, join3};
 use rivermark_cluster::settings::Redirects;
 use rivermark_config::{Config, Role};
 use rivermark_mux::Routes;
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Publish, Topic};
-use rivermark_wire::peer::{PubSubRequest, PubSubResponse, Publication, SubscriberCount, SubscriptionQuery};
+use rivermark_shards::ShardHost;
+use rivermark_wire::peer::{PubSubRequest, PubSubResponse, SubscriberCount, SubscriptionQuery};
 use tokio_util::sync::CancellationToken;
 
-use super::local::Local;
+use super::local::{Local, publication};
 use super::node::NodePart;
 use super::router::RouterPart;
 use super::subscribers::Subscribers;
+use super::{counts, logged};
 use crate::clients::reply_budget::ReplyBudget;
 use crate::cluster::handle::ClusterHandle;
 
@@ -41,12 +43,27 @@ impl PubSub {
     pub fn new(
         config: Arc<Config>,
         cluster: Arc<ClusterHandle>,
+        host: &ShardHost,
         budget: Arc<ReplyBudget>,
         count_slow: Box<dyn Fn(u64) + Send + Sync>,
     ) -> Self {
-        let local = Arc::new(Local { config, cluster, subscribers: Arc::default(), budget, count_slow });
+        let local = Arc::new(Local {
+            config,
+            cluster,
+            subscribers: Arc::default(),
+            remote_counts: Default::default(),
+            budget,
+            count_slow,
+        });
+        // The node owns the host, so the host must not own the node.
+        let counting = Arc::downgrade(&local);
+        host.scripts.count_subscribers_with(Box::new(move |message| {
+            counting.upgrade().map_or(0, |local| local.count_subscribers(message))
+        }));
         let part = match local.config.role {
-            Role::Replica => Part::Node(Arc::new(NodePart::new(Arc::clone(&local)))),
+            Role::Replica => {
+                Part::Node(Arc::new(NodePart::new(Arc::clone(&local), Arc::clone(&host.messages))))
+            }
             Role::Router => Part::Router(RouterPart::new(Arc::clone(&local))),
         };
         Self { local, part }
@@ -58,12 +75,10 @@ impl PubSub {
 
     /// Returns the number of receivers of each message. After a failure, the later ones are not published.
     pub async fn publish(&self, messages: Vec<Publish>) -> Vec<Result<u64, ReplyError>> {
-        let to_wire =
-            |Publish { is_for_shard, channel, payload }| Publication { is_for_shard, channel, payload };
         let mut results = Vec::with_capacity(messages.len());
         for chunk in messages.chunks(CALL_MESSAGES_MAX) {
             let request = PubSubRequest {
-                messages: chunk.iter().cloned().map(to_wire).collect(),
+                messages: chunk.iter().cloned().map(publication).collect(),
                 ..Default::default()
             };
             match self.broadcast(request).await {
@@ -135,11 +150,13 @@ impl PubSub {
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
         let own_part = async {
             match &self.part {
-                Part::Node(node) => node.watch_for_gaps().await,
+                Part::Node(node) => _ = join(node.watch_for_gaps(), logged::send_all(node)).await,
                 Part::Router(router) => router.listen().await,
             }
         };
-        stopping.run_until_cancelled(join(own_part, self.local.follow_slots())).await;
+        stopping
+            .run_until_cancelled(join3(own_part, self.local.follow_slots(), counts::announce(&self.local)))
+            .await;
     }
 
     fn is_listening(&self) -> bool {

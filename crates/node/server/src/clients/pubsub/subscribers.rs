@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rivermark_config::OutputLimit;
-use rivermark_protocol::commands::parsed::Topic;
+use rivermark_protocol::commands::parsed::{Publish, Topic};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::glob::{GLOB_SPECIAL_BYTES, glob_matches, glob_steps};
 use rivermark_types::{ConnectionId, Slot};
-use rivermark_wire::peer::{Publication, SubscriberCount, SubscriptionQuery};
+use rivermark_wire::peer::{Publication, SubscriberCount, SubscriptionQuery, TopicCount};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::changed_names::{ChangedNames, Name};
 use super::mailbox::{Delivery, Mailbox, SharedMessage};
 use crate::clients::Client;
 
@@ -36,6 +37,8 @@ pub struct Subscribers {
     by_topic: RwLock<[ByName; Topic::ALL.len()]>,
     /// The mailboxes that get published messages, and since when. An earlier gap does not concern them.
     mailboxes: watch::Sender<BTreeMap<ConnectionId, (Instant, Arc<Mailbox>)>>,
+    /// One for each node that is told the counts.
+    watchers: Mutex<Vec<Weak<ChangedNames>>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -71,6 +74,7 @@ impl Subscribers {
                         (Receives::OncePermitted, true) => {
                             *receives = Receives::Yes;
                             self.open(mailbox);
+                            self.note_change(topic, name);
                         }
                         _ => {}
                     }
@@ -151,6 +155,42 @@ impl Subscribers {
             .collect()
     }
 
+    /// How many would get a message.
+    pub(super) fn receivers(&self, message: &Publish) -> u64 {
+        receivers_in(&self.by_topic.read(), message, count_receiving)
+    }
+
+    /// Begins with all names, and gets each that changes for as long as it exists.
+    pub(super) fn watch_names(&self) -> Arc<ChangedNames> {
+        let by_topic = self.by_topic.read();
+        let all = by_topic
+            .iter()
+            .enumerate()
+            .flat_map(|(topic, by_name)| by_name.keys().map(move |name| (topic, name.clone())));
+        let names = Arc::new(ChangedNames::new(all.collect()));
+        let mut watchers = self.watchers.lock();
+        watchers.retain(|watcher| watcher.strong_count() > 0);
+        watchers.push(Arc::downgrade(&names));
+        names
+    }
+
+    pub(super) fn counts_of(&self, names: Vec<Name>) -> Vec<TopicCount> {
+        let by_topic = self.by_topic.read();
+        let count = |(topic, name): Name| TopicCount {
+            topic: topic as u32,
+            subscribers: by_topic[topic].get(&name).map_or(0, count_receiving),
+            name,
+        };
+        names.into_iter().map(count).collect()
+    }
+
+    /// Must be called under the lock of the change.
+    fn note_change(&self, topic: Topic, name: &Bytes) {
+        for watcher in self.watchers.lock().iter().filter_map(Weak::upgrade) {
+            watcher.add((topic as usize, name.clone()));
+        }
+    }
+
     fn open(&self, mailbox: &Arc<Mailbox>) {
         if !self.is_open(mailbox.client.id) {
             self.mailboxes
@@ -171,14 +211,14 @@ impl Subscribers {
             self.open(mailbox);
         }
 
-        self.by_topic.write()[topic as usize]
-            .entry(name)
-            .or_default()
-            .insert(mailbox.client.id, (receives, Arc::clone(mailbox)));
+        let by_name = &mut self.by_topic.write()[topic as usize];
+        self.note_change(topic, &name);
+        by_name.entry(name).or_default().insert(mailbox.client.id, (receives, Arc::clone(mailbox)));
     }
 
     pub(super) fn remove(&self, topic: Topic, name: &Bytes, client: ConnectionId) {
         let by_name = &mut self.by_topic.write()[topic as usize];
+        self.note_change(topic, name);
         if let Some(all) = by_name.get_mut(name)
             && all.remove(&client).is_some()
             && all.is_empty()
@@ -186,6 +226,25 @@ impl Subscribers {
             by_name.remove(name);
         }
     }
+}
+
+fn count_receiving(subscribers: &BTreeMap<ConnectionId, (Receives, Arc<Mailbox>)>) -> u64 {
+    subscribers.values().filter(|(receives, _)| *receives == Receives::Yes).count() as u64
+}
+
+/// The subscribers of a message's channel, and of the patterns that match it.
+pub(super) fn receivers_in<T>(
+    by_topic: &[BTreeMap<Bytes, T>; Topic::ALL.len()],
+    Publish { is_for_shard, channel, .. }: &Publish,
+    count: fn(&T) -> u64,
+) -> u64 {
+    let of_name = |topic: Topic, name: &Bytes| by_topic[topic as usize].get(name).map_or(0, count);
+    if *is_for_shard {
+        return of_name(Topic::ShardChannel, channel);
+    }
+    let patterns = candidates(&by_topic[Topic::Pattern as usize], channel);
+    let matching = patterns.iter().filter(|pattern| glob_matches(pattern, channel));
+    of_name(Topic::Channel, channel) + matching.map(|pattern| of_name(Topic::Pattern, pattern)).sum::<u64>()
 }
 
 /// The names whose pattern and text match. No lock is held meanwhile, because thousands of long patterns can take seconds.
