@@ -4,10 +4,23 @@ use std::thread;
 use std::time::Duration;
 
 use rivermark_tests::cluster::expect_success;
-use rivermark_tests::keys::{is_error, run};
-use rivermark_tests::{Cluster, Reply};
+use rivermark_tests::keys::{exec, is_error, pipeline, run};
+use rivermark_tests::{Cluster, Connection, Reply};
 
 use crate::cluster::history::stream::{ok, save};
+
+fn load(connection: &mut Connection, source: &str) -> String {
+    connection.command(&["SCRIPT", "LOAD", source]).expect("a reply").text().expect("a hash")
+}
+
+fn has_hint(cluster: &Cluster, text: &str) -> bool {
+    cluster.status(0)["hints"].to_string().contains(text)
+}
+
+/// A script that takes so many seconds, and then does something.
+fn slow(seconds: f64, then: &str) -> String {
+    format!("local began = os.clock() while os.clock() - began < {seconds} do end {then}")
+}
 
 #[test]
 fn a_script_that_exceeds_a_limit_writes_nothing_and_its_refused_commands_are_named() {
@@ -29,12 +42,93 @@ fn a_script_that_exceeds_a_limit_writes_nothing_and_its_refused_commands_are_nam
         assert_eq!(run(connection, "DBSIZE"), Reply::Integer(0));
     }
 
+    assert_eq!(cluster.metric(0, "rivermark_refused_scripts_total").to_string(), "3");
+    cluster.wait_until("the limit is named", |cluster| has_hint(cluster, "at script-timeout-ms (1)"));
+
+    ok(connection, "CONFIG SET script-cache-size 1mb");
+    let large = |number| format!("return {number} --{}", "x".repeat(400_000));
+    for number in [1, 2, 2] {
+        load(connection, &large(number));
+    }
+    cluster.wait_until("the cache is nearly full", |cluster| has_hint(cluster, "script-cache-size"));
+    assert!(connection.command(&["SCRIPT", "LOAD", &large(3)]).expect("a reply").is_error());
+    ok(connection, "CONFIG SET script-cache-size 2mb");
+    assert_eq!(load(connection, &large(3)).len(), 40);
+
     run(connection, "PFADD k a");
     run(connection, "EVAL redis.pcall('PFADD','k','a') 0");
-    let is_named = |cluster: &Cluster| cluster.status(0)["hints"].to_string().contains("PFADD (2)");
+    let is_named = |cluster: &Cluster| has_hint(cluster, "PFADD (2)");
     cluster.wait_until("the hint comes", is_named);
     ok(connection, "CONFIG RESETSTAT");
     cluster.wait_until("the hint goes", |cluster| !is_named(cluster));
+}
+
+#[test]
+fn one_transaction_adds_a_backlog_by_hash_and_one_script_moves_and_returns_it() {
+    const JOBS: usize = 10_000;
+    let cluster = Cluster::start(3, 1);
+    cluster.wait_until_healthy();
+    let connection = &mut cluster.connect(1);
+    let add = format!("redis.call('RPUSH', KEYS[1], string.rep('j', 1000)) --{}", "x".repeat(20_000));
+    let calls = vec![format!("EVALSHA {} 1 due", load(connection, &add)); JOBS];
+    assert_eq!(exec(connection, &calls).items().len(), JOBS);
+
+    let promote = "local due = redis.call('LRANGE', 'due', 0, -1) \
+        for _, job in ipairs(due) do redis.call('RPUSH', 'ready', job) end redis.call('DEL', 'due') return due";
+    assert_eq!(connection.command(&["EVAL", promote, "0"]).expect("a reply").items().len(), JOBS);
+    assert_eq!(run(connection, "LLEN ready"), Reply::Integer(JOBS as i64));
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn slow_scripts_take_turns_with_other_clients_time_out_nobody_and_can_be_killed() {
+    let cluster = Cluster::start_with(1, 1, "retry-ms-max = 1000\nscript-timeout-ms = 5000");
+    let mut busy = cluster.connect(0);
+    let other = &mut cluster.connect(0);
+    let call = format!("EVALSHA {} 0", load(other, &slow(0.3, "return redis.call('INCR', 'scripts')")));
+    let scripts = thread::spawn(move || pipeline(&mut busy, &vec![call; 10]));
+    cluster.wait_until("the first has run", |_| !run(other, "GET scripts").is_null());
+    let done_before = run(other, "INCRBY scripts 0");
+    assert!(matches!(done_before, Reply::Integer(..10)), "{done_before:?}");
+    assert_eq!(scripts.join().expect("replies"), Vec::from_iter((1..=10).map(Reply::Integer)));
+
+    let mut busy = cluster.connect(0);
+    let endless =
+        thread::spawn(move || busy.command(&["EVAL", "redis.call('DEL', 'scripts') while true do end", "0"]));
+    cluster.wait_until("it is killed", |_| !run(other, "SCRIPT KILL").is_error());
+    assert!(is_error(&endless.join().expect("it ends").expect("a reply"), "ERR Script killed"));
+    assert_eq!(run(other, "EXISTS scripts"), Reply::Integer(1));
+    assert!(is_error(&run(other, "SCRIPT KILL"), "NOTBUSY"));
+}
+
+#[test]
+fn the_messages_of_scripts_arrive_in_the_order_of_the_log_even_if_their_client_leaves() {
+    const CALLS: usize = 100;
+    let cluster = Cluster::start(3, 1);
+    cluster.wait_until_healthy();
+    let subscriber = &mut cluster.connect(2);
+    run(subscriber, "SUBSCRIBE news");
+    let connection = &mut cluster.connect(0);
+    let publish = "return redis.call('PUBLISH', 'news', redis.call('INCR', 'count'))";
+    let call = format!("EVALSHA {} 0", load(connection, publish));
+    cluster.wait_until("the subscriber counts", |_| run(connection, &call) == Reply::Integer(1));
+
+    thread::scope(|scope| {
+        for node in 0..3 {
+            let (mut own, call) = (cluster.connect(node), &call);
+            scope.spawn(move || (0..CALLS).for_each(|_| assert_eq!(run(&mut own, call), Reply::Integer(1))));
+        }
+    });
+    let count = run(connection, "GET count").text().and_then(|text| text.parse().ok()).expect("a number");
+    let late = format!("EVALSHA {} 0\r\n", load(connection, &slow(0.3, publish)));
+    let mut leaving = cluster.connect(1);
+    // Closing a socket with unread input resets the connection.
+    leaving.send(format!("PING\r\n{late}").as_bytes()).expect("it is sent");
+    thread::sleep(Duration::from_millis(200));
+    drop(leaving);
+    for number in 1..=count + 1_u64 {
+        assert_eq!(subscriber.reply().expect("a message").items()[2].text(), Some(number.to_string()));
+    }
 }
 
 #[test]

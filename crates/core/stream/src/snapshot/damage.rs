@@ -267,8 +267,6 @@ fn restore_and_load_refuse_records_that_refer_to_blobs() {
             key: key(2),
             counters,
             position: 0,
-            script_time_us: 0,
-            published: 0,
             records,
             value_type: None,
             deadline: None,
