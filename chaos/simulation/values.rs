@@ -42,6 +42,7 @@ pub fn clients(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Option
             nodes,
             tags,
             spec.has(Feature::Scripts),
+            spec.version,
             seed.rotate_left(59),
         ))
     })
@@ -66,8 +67,10 @@ pub async fn run(
 /// If the cluster does not serve.
 pub async fn settle(clients: &ValueClients, recorder: &Recorder) -> Result<Option<String>> {
     let began_ns = recorder.now_ns();
-    let contents = clients.read(&mut connect(1).await?, "").await.context("cannot read the values")?;
+    let connection = &mut connect(1).await?;
+    let contents = clients.read(connection, "").await.context("cannot read the values")?;
     clients.add_view("the final state", &(began_ns..recorder.now_ns()), &contents);
+    clients.read_commits(connection).await?;
     Ok(clients
         .check_delivery()
         .await

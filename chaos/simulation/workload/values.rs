@@ -23,6 +23,7 @@ use rivermark_checkers::values::counters::{Counter, Increment, Total};
 use rivermark_checkers::values::pops::{Remainder, WorkList};
 use rivermark_checkers::values::sequences::View;
 use rivermark_checkers::values::{Contents, Reply, Values};
+use rivermark_types::versions;
 use rivermark_workload::{Connection, Nodes, Recorder, Session};
 
 use self::caller::Caller;
@@ -40,6 +41,8 @@ pub struct ValueClients {
     /// Hash tags that spread the keys over the shards.
     tags: Vec<String>,
     has_scripts: bool,
+    /// Whether the cluster has had the version from the start in which messages are part of a commit.
+    has_logged_messages: bool,
     random: RefCell<StdRng>,
     values: RefCell<Values>,
     pubsub: RefCell<PubSub>,
@@ -51,6 +54,7 @@ impl ValueClients {
         nodes: Rc<dyn Nodes>,
         tags: Vec<String>,
         has_scripts: bool,
+        version: u32,
         seed: u64,
     ) -> Self {
         let counter =
@@ -64,7 +68,17 @@ impl ValueClients {
         let work_lists = (0..count).zip(tags.iter().cycle()).map(work_list).collect();
         let values = RefCell::new(Values { counters, work_lists, ..Values::default() });
         let random = RefCell::new(StdRng::seed_from_u64(seed));
-        Self { recorder, nodes, tags, has_scripts, random, values, pubsub: RefCell::default() }
+        let has_logged_messages = has_scripts && version >= versions::LOGGED_MESSAGES;
+        Self {
+            recorder,
+            nodes,
+            tags,
+            has_scripts,
+            has_logged_messages,
+            random,
+            values,
+            pubsub: RefCell::default(),
+        }
     }
 
     /// # Errors
@@ -130,6 +144,14 @@ impl ValueClients {
             let own = sequence.keys.iter().filter_map(|key| Some((key.clone(), contents.get(key)?.clone())));
             sequence.views.push(View { source, span_ns: span_ns.clone(), contents: own.collect() });
         }
+    }
+
+    /// Records the order in which messages were committed.
+    ///
+    /// # Errors
+    /// If the cluster does not serve.
+    pub async fn read_commits(&self, connection: &mut Connection) -> Result<()> {
+        if self.has_logged_messages { pubsub::read_logs(self, connection).await } else { Ok(()) }
     }
 
     /// Checks that a message reaches every node of a cluster without faults, which disconnecting everybody would not do.

@@ -1,6 +1,6 @@
 //! Counters, locks, other values and messages: each violation, beside the most similar records that are correct.
 
-use rivermark_checkers::pubsub::{self, DISCONNECTED_WITHIN_NS, Message, PubSub, Subscriber};
+use rivermark_checkers::pubsub::{self, Committed, DISCONNECTED_WITHIN_NS, Message, PubSub, Subscriber};
 use rivermark_checkers::values::counters::{self, Counter, Increment, Total};
 use rivermark_checkers::values::locks::{self, Hold};
 use rivermark_checkers::values::pops::{self, Call, Remainder, WorkList};
@@ -105,7 +105,12 @@ fn a_view_shows_whole_steps_of_its_time() {
 
 #[test]
 fn a_subscriber_gets_each_answered_message_or_is_disconnected() {
-    let answered = |publisher, at_ns| Message { publisher, invoked_ns: at_ns, answered_ns: Some(at_ns + 1) };
+    let answered = |publisher, at_ns| Message {
+        publisher,
+        is_in_commit: false,
+        invoked_ns: at_ns,
+        answered_ns: Some(at_ns + 1),
+    };
     let failed = Message { answered_ns: None, ..answered(1, 30) };
     let messages = vec![answered(1, 0), answered(1, 20), failed, answered(1, 40), answered(2, 50)];
     let soon = DISCONNECTED_WITHIN_NS;
@@ -122,7 +127,28 @@ fn a_subscriber_gets_each_answered_message_or_is_disconnected() {
         ("never sent", vec![1, 3, 4, 5], soon, false),
     ] {
         let subscribers = vec![Subscriber { subscribed_ns: 10, connected_ns, received }];
-        let found = pubsub::check(&PubSub { messages: messages.clone(), subscribers });
+        let found = pubsub::check(&PubSub { messages: messages.clone(), subscribers, logs: Vec::new() });
+        assert_eq!(found.violations.is_empty(), is_correct, "{what}");
+    }
+}
+
+#[test]
+fn the_messages_and_times_of_scripts_follow_their_commits_even_without_a_reply() {
+    let unanswered = |publisher| Message { publisher, is_in_commit: true, invoked_ns: 20, answered_ns: None };
+    for (what, received, times, is_correct) in [
+        ("all", vec![2, 0, 1], [1, 2, 3], true),
+        ("disconnected", vec![2], [1, 2, 3], true),
+        ("a gap", vec![2, 1], [1, 2, 3], false),
+        ("in the order of sending", vec![0, 1, 2], [1, 2, 3], false),
+        ("not committed", vec![2, 3], [1, 2, 3], false),
+        ("the same time", vec![], [1, 2, 2], false),
+    ] {
+        let committed = |(message, time)| Committed { message, script_time_us: Some(time) };
+        let found = pubsub::check(&PubSub {
+            messages: (0..4).map(unanswered).collect(),
+            subscribers: vec![Subscriber { subscribed_ns: 10, connected_ns: 30, received }],
+            logs: vec![[2, 0, 1].into_iter().zip(times).map(committed).collect()],
+        });
         assert_eq!(found.violations.is_empty(), is_correct, "{what}");
     }
 }

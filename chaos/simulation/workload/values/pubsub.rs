@@ -5,15 +5,28 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use rand::RngExt;
-use rivermark_checkers::pubsub::{Message, Subscriber};
+use rivermark_checkers::pubsub::{Committed, Message, Subscriber};
 use rivermark_resp::Reply as Wire;
-use rivermark_workload::{Connection, Exchange, Nodes};
+use rivermark_workload::{Connection, Nodes};
 use tokio::time::sleep;
 
 use crate::workload::values::ValueClients;
+use crate::workload::values::caller::{Caller, Outcome};
 
 const PAUSE_MS_MAX: u64 = 200;
 const PING_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The number of lists in which scripts and transactions record their messages.
+const LOGS: usize = 2;
+
+/// Its arguments are the command, the channel and the messages.
+const PUBLISH_AND_RECORD: &str = "\
+local time = redis.call('TIME')
+for i = 3, #ARGV do
+  redis.call(ARGV[1], ARGV[2], ARGV[i])
+  redis.call('RPUSH', KEYS[1], i == 3 and string.format('%s %s%06d', ARGV[i], time[1], time[2]) or ARGV[i])
+end
+return 0";
 
 /// A way in which a message reaches a subscriber.
 struct Route {
@@ -45,20 +58,64 @@ pub async fn publish(clients: &ValueClients, home: u64, is_over: &dyn Fn() -> bo
         }
         let [command, channel] = ROUTES[caller.random.random_range(0..ROUTES.len())].publish;
 
-        let number = clients.pubsub.borrow().messages.len();
-        let note = |open: &Exchange| {
-            let message =
-                Message { publisher: open.connection, invoked_ns: open.invoked_ns, answered_ns: None };
-            clients.pubsub.borrow_mut().messages.push(message);
+        let is_in_commit = clients.has_logged_messages && caller.random.random();
+        let count = if is_in_commit { caller.random.random_range(1..=2) } else { 1 };
+        let first = clients.pubsub.borrow().messages.len();
+        let payloads = Vec::from_iter((first..first + count).map(|number| number.to_string()));
+        let publisher = caller.session.connection_number().expect("the session is connected");
+        let message = Message { publisher, is_in_commit, invoked_ns: clients.now_ns(), answered_ns: None };
+        clients.pubsub.borrow_mut().messages.extend(vec![message; count]);
+
+        let outcome = if is_in_commit {
+            let log = log_key(clients, caller.random.random_range(0..LOGS));
+            publish_in_commit(&mut caller, &log, [command, channel], &payloads).await
+        } else {
+            caller.call(&[command, channel, &payloads[0]]).await
         };
-        let exchange = caller.session.call_noting(&[command, channel, &number.to_string()], note).await;
-        match caller.finish(exchange) {
-            Ok(Wire::Integer(_)) => {
-                clients.pubsub.borrow_mut().messages[number].answered_ns = Some(caller.ended_ns)
+        match outcome {
+            Ok(Wire::Integer(_) | Wire::Array(_)) => {
+                for message in &mut clients.pubsub.borrow_mut().messages[first..first + count] {
+                    message.answered_ns = Some(caller.ended_ns);
+                }
             }
             Ok(other) => bail!("{command}: {other:?}"),
             Err(_) => {}
         }
+    }
+    Ok(())
+}
+
+async fn publish_in_commit(
+    caller: &mut Caller,
+    log: &str,
+    [command, channel]: [&str; 2],
+    payloads: &[String],
+) -> Outcome {
+    let payloads = payloads.iter().map(String::as_str);
+    if caller.random.random() {
+        let call = ["EVAL", PUBLISH_AND_RECORD, "1", log, command, channel];
+        return caller.call(&Vec::from_iter(call.into_iter().chain(payloads))).await;
+    }
+    let steps = Vec::from_iter(payloads.flat_map(|it| [[command, channel, it], ["RPUSH", log, it]]));
+    caller.transact(&Vec::from_iter(steps.iter().map(|step| &step[..]))).await
+}
+
+fn log_key(clients: &ValueClients, number: usize) -> String {
+    format!("{}published-{number}", clients.tags[number % clients.tags.len()])
+}
+
+/// Records in which order the messages were committed. Nobody may publish meanwhile.
+pub async fn read_logs(clients: &ValueClients, connection: &mut Connection) -> Result<()> {
+    let parse = |element: &Wire| {
+        let text = element.text()?;
+        let mut words = text.split(' ');
+        let message = words.next()?.parse().ok()?;
+        Some(Committed { message, script_time_us: words.next().map(str::parse).transpose().ok()? })
+    };
+    for number in 0..LOGS {
+        let list = connection.command(&["LRANGE", &log_key(clients, number), "0", "-1"]).await?;
+        let log = list.items().iter().map(parse).collect::<Option<_>>().filter(|_| !list.is_error());
+        clients.pubsub.borrow_mut().logs.push(log.with_context(|| format!("LRANGE gave {list:?}"))?);
     }
     Ok(())
 }

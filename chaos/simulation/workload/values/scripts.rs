@@ -16,6 +16,11 @@ local sum = (redis.call('GET', KEYS[1]) or 0) + ARGV[1]
 redis.call('SET', KEYS[1], sum)
 return sum";
 
+/// Has more writes than a log entry keeps decoded. Every sum on its way would show if only some of them were applied.
+const ADD_IN_STEPS: &str = "\
+for step = 1, 1100 do redis.call('INCR', KEYS[1]) end
+return redis.call('INCRBY', KEYS[1], ARGV[1] - 1100)";
+
 /// Replies as EXEC does. All keys must be on the shard of `key`.
 pub async fn run_each(caller: &mut Caller, key: &str, commands: &[Vec<String>]) -> Outcome {
     let json = serde_json::to_string(commands).expect("texts are JSON");
@@ -44,6 +49,7 @@ impl Adder {
             _ = add_and_delete_library(caller).await;
         }
         let words = match (caller.random.random_range(0..3), &self.hash) {
+            _ if caller.random.random_ratio(1, 15) => ["EVAL", ADD_IN_STEPS, "1", key, amount],
             (0, Some(hash)) => ["EVALSHA", hash, "1", key, amount],
             (1, _) if self.has_function => ["FCALL", "add", "1", key, amount],
             _ => ["EVAL", ADD, "1", key, amount],

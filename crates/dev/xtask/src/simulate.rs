@@ -114,7 +114,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 60] = [
+const MUTANTS: [(&str, &str, &str); 62] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -161,6 +161,8 @@ const MUTANTS: [(&str, &str, &str); 60] = [
     ("ack-behind-refusal", "1000002", "values+backups+relaxed"),
     ("accept-misplaced-script", "8", "scripts"),
     ("repeat-resent-pop", "10", "scripts"),
+    ("drop-packed-writes", "8", "scripts"),
+    ("reverse-logged-messages", "8", "scripts"),
     ("promote-without-resuming", "870", "standby"),
     ("trust-own-clock", "800", "wrong-clocks"),
     ("ignore-heartbeat-delay", "800", "wrong-clocks"),

@@ -131,6 +131,8 @@ pub enum Mutant {
     PromoteWithoutResuming,
     /// A leader sends the messages of a chunk of its log in the reverse order.
     ReverseLoggedMessages,
+    /// A replica applies only the first writes of a large script.
+    DropPackedWrites,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

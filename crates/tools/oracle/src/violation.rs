@@ -53,6 +53,7 @@ pub enum Invariant {
     ValuesExact,
     PoppedOnce,
     MessagesInOrder,
+    ScriptTimeAdvances,
 }
 
 /// A violated invariant.

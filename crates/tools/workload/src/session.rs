@@ -40,6 +40,11 @@ impl Session {
         self.is_connected()
     }
 
+    /// The number of the open connection.
+    pub fn connection_number(&self) -> Option<u64> {
+        self.connection.as_ref().map(|(_, number)| *number)
+    }
+
     pub fn close(&mut self) {
         self.connection = None;
     }

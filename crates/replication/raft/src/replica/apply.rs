@@ -211,6 +211,9 @@ impl Applier {
         if mutants::is_on(Mutant::AcceptMisplacedScript) && self.shard != ShardId::METADATA {
             payload = mutant_faults::move_scripts(&payload, self.cell.read(StateMachine::position));
         }
+        if mutants::is_on(Mutant::DropPackedWrites) && self.shard != ShardId::METADATA {
+            payload = mutant_faults::drop_packed_writes(&payload);
+        }
         if mutants::is_on(Mutant::RepeatResentPop) && self.shard != ShardId::METADATA {
             mutant_faults::repeat_pops(&payload, &mut **self.cell.machine.write(), &mut self.seen_pops);
         }

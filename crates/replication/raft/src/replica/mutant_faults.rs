@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::base::BoxStream;
+use rivermark_commands::command::Evaluated;
 use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder, StateMachine};
 use rivermark_mux::{Client, Method};
 use rivermark_raft_log::{OnDurable, ShardLog, Vote};
@@ -57,11 +58,19 @@ pub(crate) fn repeat_pops(
 
 /// Gives the writes of a batch's scripts the position that the machine has.
 pub(crate) fn move_scripts(payload: &Bytes, position: u64) -> Bytes {
+    change_scripts(payload, |evaluated| evaluated.position = position)
+}
+
+pub(crate) fn drop_packed_writes(payload: &Bytes) -> Bytes {
+    change_scripts(payload, |evaluated| evaluated.writes.retain(|write| !matches!(write, Command::Packed(_))))
+}
+
+fn change_scripts(payload: &Bytes, change: impl Fn(&mut Evaluated)) -> Bytes {
     let Ok(mut batch) = Batch::decode(payload) else { return payload.clone() };
     for part in &mut batch.parts {
         *part = part.map_commands(|_, command| {
             if let Command::Evaluated(evaluated) = command {
-                evaluated.position = position;
+                change(evaluated);
             }
         });
     }
