@@ -6,7 +6,7 @@ const OWN: &str = "This command is Rivermark's own. Redis does not have it.";
 const NO_DIGESTS: &str = "IFDEQ and IFDNE are refused.";
 const ARGUMENTS_FIRST: &str = "Arguments are checked before the key is looked up.";
 const SCRIPTS: &str = "Has limits, and needs its keys on one shard: see [scripts](scripts.md).";
-const ENDS_BY_ITSELF: &str = "Has no effect: a script ends by itself within `script-timeout-ms`.";
+const KILL: &str = "Ends the scripts and functions of all shards that have run for 200 ms, even if they have written. Their writes are undone.";
 const MOVES_WHEN_FULL: &str = "Also works at `maxmemory`.";
 const REPEATS: &str = "A negative count may ask for at most a million members.";
 const SUBSCRIPTION: &str = "Is refused in a transaction. A subscriber that [may have missed a message](values.md#pubsub) is disconnected.";
@@ -116,8 +116,8 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("eval_ro", SCRIPTS),
     ("evalsha_ro", SCRIPTS),
     ("fcall_ro", SCRIPTS),
-    ("script|kill", ENDS_BY_ITSELF),
-    ("function|kill", ENDS_BY_ITSELF),
+    ("script|kill", KILL),
+    ("function|kill", KILL),
     ("mset", "Keys on several shards are set as by a transaction."),
     (
         "function|load",
