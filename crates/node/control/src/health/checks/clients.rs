@@ -111,7 +111,8 @@ impl ClientHints {
         }
         let what = format!("scripts were refused, and wrote nothing: {}", listed.join(", "));
         let advice = format!(
-            "{advice}. A library may hide the error. The hint ends ten minutes after the last refusal, or with CONFIG RESETSTAT on this node"
+            "{advice}. A library may hide the error. The hint ends ten minutes after the last refusal, or with CONFIG RESETSTAT on node {}",
+            self.cluster.id()
         );
         Some(Finding::new(REFUSED_SCRIPTS, what, advice))
     }
@@ -150,7 +151,8 @@ fn advice_for(cause: RefusalCause) -> String {
         | RefusalCause::ExtendedMemory => {
             format!("let the script do less at once, or raise {} at the nodes of its clients", cause.name())
         }
-        RefusalCause::Output | RefusalCause::Killed => "let the script do less at once".to_owned(),
+        RefusalCause::Output => "let the script do less at once".to_owned(),
+        RefusalCause::Killed => "check that its client has repeated the work".to_owned(),
         RefusalCause::Depth => "let the script return a flatter table".to_owned(),
         RefusalCause::Maxmemory | RefusalCause::MemoryShort | RefusalCause::DiskShort => {
             "make room. Until then, a script may add data only after it has removed some".to_owned()
