@@ -119,14 +119,15 @@ fn the_messages_of_scripts_arrive_in_the_order_of_the_log_even_if_their_client_l
             scope.spawn(move || (0..CALLS).for_each(|_| assert_eq!(run(&mut own, call), Reply::Integer(1))));
         }
     });
-    let count = run(connection, "GET count").text().and_then(|text| text.parse().ok()).expect("a number");
+    let count: u64 =
+        run(connection, "GET count").text().and_then(|text| text.parse().ok()).expect("a number");
     let late = format!("EVALSHA {} 0\r\n", load(connection, &slow(0.3, publish)));
     let mut leaving = cluster.connect(1);
     // Closing a socket with unread input resets the connection.
     leaving.send(format!("PING\r\n{late}").as_bytes()).expect("it is sent");
     thread::sleep(Duration::from_millis(200));
     drop(leaving);
-    for number in 1..=count + 1_u64 {
+    for number in 1..=count + 1 {
         assert_eq!(subscriber.reply().expect("a message").items()[2].text(), Some(number.to_string()));
     }
 }

@@ -55,7 +55,8 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR the cluster has {} default policies",
     // This needs 100,000 pending entries. The machine's tests have it.
     "ERR ORDERFIELD can be set with at most",
-    // These take long, or much memory. The tests of `rivermark-lua` have them.
+    // These take long, or much memory. The tests of `rivermark-lua` and `rivermark-script` have them.
+    "ERR Script killed by user",
     "ERR The script exceeded its",
     "ERR The writes and the reply of the script",
     // Tested beside the subscriptions.
