@@ -28,7 +28,7 @@ pub use rivermark_lua::{Clock, Clocks};
 use rivermark_lua::{Interpreter, Invocation};
 use rivermark_protocol::Protocol;
 use rivermark_stream::Machine;
-use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard, SizeLimits, Turns};
+use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard, SizeLimits, WaitingSessions};
 use rivermark_types::StreamKey;
 
 use crate::calls::Calls;
@@ -66,7 +66,7 @@ struct Worker {
 struct ShardRunner {
     runner: Arc<Runner>,
     shortage: Mutex<Shortage>,
-    turns: Mutex<Turns>,
+    waiting: Mutex<WaitingSessions>,
 }
 
 /// Runs the scripts of one batch.
@@ -107,7 +107,7 @@ impl Runner {
         Arc::new(ShardRunner {
             runner: Arc::clone(self),
             shortage: Mutex::default(),
-            turns: Mutex::default(),
+            waiting: Mutex::default(),
         })
     }
 
@@ -175,7 +175,7 @@ impl ScriptRunner for ShardRunner {
                 unreadable,
                 blobs,
                 run,
-                &mut self.turns.lock().expect("no holder panics"),
+                &mut self.waiting.lock().expect("no holder panics"),
             )
         });
         Ok(evaluated?.encode())

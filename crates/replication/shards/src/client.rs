@@ -106,8 +106,8 @@ impl ShardClients {
     /// Like [`Self::submit`], and the commands never overtake earlier ones of the same origin.
     pub fn submit_from(&self, origin: &Origin, shard: ShardId, commands: EncodedCommands) -> SubmitFuture {
         let client = self.client(shard);
-        let reads = commands.may_publish.then(|| Arc::clone(&client.reads));
-        client.session.intake.submit(origin, commands).waiting_for_messages(reads)
+        let wait = commands.may_publish.then(|| published::waiter(Arc::clone(&client.reads)));
+        client.session.intake.submit(origin, commands).waiting_for_messages(wait)
     }
 
     /// Submits one command when there is capacity, and waits for its outcome.

@@ -8,7 +8,7 @@
 
 mod progress;
 mod shard;
-mod turns;
+mod waiting_sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use rivermark_types::limits::{BATCH_BYTES_MAX, BATCH_BYTES_TARGET, EXTENDED_BATC
 
 use self::shard::Recording;
 pub use self::shard::{Earned, ScriptShard, SizeLimits};
-pub use self::turns::Turns;
+pub use self::waiting_sessions::WaitingSessions;
 use crate::commands::Change;
 use crate::commands::transaction::evaluated;
 use crate::damage;
@@ -69,7 +69,7 @@ struct Evaluation<'a> {
     decoded: &'a DecodedBatch<'a>,
     unreadable: &'a Unreadable,
     interpreter: &'a mut dyn Interpret,
-    turns: &'a mut Turns,
+    waiting: &'a mut WaitingSessions,
     /// The session that may run a script although the batch has had its time, and those that have run one.
     favoured: Option<SessionId>,
     served: BTreeSet<SessionId>,
@@ -130,9 +130,9 @@ impl Evaluation<'_> {
         let may_begin = is_first || has_time && self.output_bytes < OUTPUT_BYTES_TARGET;
         if may_begin {
             self.served.insert(session);
-            self.turns.note_served(session);
+            self.waiting.note_served(session);
         } else if !self.served.contains(&session) {
-            self.turns.note_postponed(session);
+            self.waiting.note_postponed(session);
         }
         may_begin
     }
@@ -182,22 +182,22 @@ pub fn evaluate(
     unreadable: &Unreadable,
     blobs: &dyn Blobs,
     interpreter: &mut dyn Interpret,
-    turns: &mut Turns,
+    waiting: &mut WaitingSessions,
 ) -> BlobResult<Batch> {
     let decoded = &DecodedBatch::new(batch);
     if !decoded.commands.iter().any(Command::has_script) {
         return Ok(batch.clone());
     }
     if machine.missing_for(decoded.with_migration()).is_some() {
-        return evaluate(machine, &separate_attach(machine, batch), unreadable, blobs, interpreter, turns);
+        return evaluate(machine, &separate_attach(machine, batch), unreadable, blobs, interpreter, waiting);
     }
     let mut evaluation = Evaluation {
         machine,
         decoded,
         unreadable,
         interpreter,
-        favoured: turns.next(|session| batch.parts.iter().any(|part| part.session == session)),
-        turns,
+        favoured: waiting.next(|session| batch.parts.iter().any(|part| part.session == session)),
+        waiting,
         served: BTreeSet::new(),
         results: BTreeMap::new(),
         output_bytes: 0,

@@ -7,6 +7,7 @@
 //!
 //! The messages of scripts and transactions are in a shard's log. Its leader's node publishes them in the same way, with their numbers.
 
+mod announce;
 mod changed_names;
 mod counts;
 mod gaps;

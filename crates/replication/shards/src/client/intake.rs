@@ -153,7 +153,7 @@ impl Intake {
         }
     }
 
-    /// For a leader that is working through more scripts than fit a batch. Each origin keeps its order, and all wait anew.
+    /// For a leader that is working through more scripts than fit a batch. Each origin keeps its order, and all wait again.
     pub(super) fn take_turns(&self) {
         let now = Instant::now();
         let mut queue = self.queue.lock();

@@ -6,10 +6,14 @@ use std::sync::Arc;
 use rivermark_commands::{Outcome, Query};
 
 use super::replica_reads::ReplicaReads;
-use super::submitted::Unavailable;
+use super::submitted::{Unavailable, WaitForMessages};
+
+pub(super) fn waiter(reads: Arc<ReplicaReads>) -> WaitForMessages {
+    Box::new(|outcomes| Box::pin(wait(reads, outcomes)))
+}
 
 /// The numbers of the messages that the outcomes wait for, in order.
-pub(super) fn numbers_in(outcomes: &[Outcome]) -> Vec<u64> {
+fn numbers_in(outcomes: &[Outcome]) -> Vec<u64> {
     let mut numbers = Vec::new();
     for outcome in outcomes {
         match outcome {
@@ -26,11 +30,11 @@ pub(super) fn numbers_in(outcomes: &[Outcome]) -> Vec<u64> {
 ///
 /// # Errors
 /// No leader could send the messages in time. The commands are applied, and the messages may still arrive.
-pub(super) async fn wait(
-    reads: Arc<ReplicaReads>,
-    numbers: Vec<u64>,
-    mut outcomes: Vec<Outcome>,
-) -> Result<Vec<Outcome>, Unavailable> {
+async fn wait(reads: Arc<ReplicaReads>, mut outcomes: Vec<Outcome>) -> Result<Vec<Outcome>, Unavailable> {
+    let numbers = numbers_in(&outcomes);
+    if numbers.is_empty() {
+        return Ok(outcomes);
+    }
     let answer = reads.forward([Query::Published(numbers)].into()).await;
     let Ok(Some(Outcome::Integers(receivers))) = answer.map(|mut answers| answers.pop()) else {
         return Err(Unavailable::OutcomeUnknown);

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -12,8 +11,6 @@ use rivermark_types::ShardId;
 use tokio::sync::oneshot;
 
 use super::origin::Origin;
-use super::published;
-use super::replica_reads::ReplicaReads;
 
 /// Why a command or query was not served in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,8 +73,11 @@ pub struct SubmitFuture {
     outcomes: Vec<Outcome>,
     refused: Vec<Command>,
     /// Set if the commands may publish.
-    reads: Option<Arc<ReplicaReads>>,
+    wait_for_messages: Option<WaitForMessages>,
 }
+
+type Publishing = BoxFuture<'static, Result<Vec<Outcome>, Unavailable>>;
+pub(super) type WaitForMessages = Box<dyn FnOnce(Vec<Outcome>) -> Publishing + Send>;
 
 impl fmt::Debug for SubmitFuture {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -150,18 +150,18 @@ enum SubmitState {
         first: ReplyReceiver,
         rest: std::vec::IntoIter<ReplyReceiver>,
     },
-    Publishing(BoxFuture<'static, Result<Vec<Outcome>, Unavailable>>),
+    Publishing(Publishing),
     Failed(Unavailable),
     Done,
 }
 
 impl SubmitFuture {
     fn new(state: SubmitState) -> Self {
-        Self { state, outcomes: Vec::new(), refused: Vec::new(), reads: None }
+        Self { state, outcomes: Vec::new(), refused: Vec::new(), wait_for_messages: None }
     }
 
-    pub(super) fn waiting_for_messages(self, reads: Option<Arc<ReplicaReads>>) -> Self {
-        Self { reads, ..self }
+    pub(super) fn waiting_for_messages(self, wait_for_messages: Option<WaitForMessages>) -> Self {
+        Self { wait_for_messages, ..self }
     }
 
     pub(super) fn queued(first: ReplyReceiver, rest: Vec<ReplyReceiver>) -> Self {
@@ -218,12 +218,8 @@ impl Future for SubmitFuture {
                 continue;
             }
             let outcomes = std::mem::take(&mut this.outcomes);
-            let Some(reads) = this.reads.take() else { return Poll::Ready(Ok(outcomes)) };
-            let numbers = published::numbers_in(&outcomes);
-            if numbers.is_empty() {
-                return Poll::Ready(Ok(outcomes));
-            }
-            this.state = SubmitState::Publishing(Box::pin(published::wait(reads, numbers, outcomes)));
+            let Some(wait) = this.wait_for_messages.take() else { return Poll::Ready(Ok(outcomes)) };
+            this.state = SubmitState::Publishing(wait(outcomes));
         }
     }
 }

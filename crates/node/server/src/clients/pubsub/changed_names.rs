@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 /// What one message has.
 const TAKEN_BYTES_MAX: usize = 256 * 1024;
-/// If this much changes while the other node does not catch up, its call ends and begins anew.
+/// If this much changes while the other node does not catch up, its call ends and begins again.
 const ADDED_BYTES_MAX: usize = 64 << 20;
 /// What a name counts besides its text.
 const OVERHEAD_BYTES: usize = 48;

@@ -1,28 +1,18 @@
 //! The number of subscribers in the whole cluster, for PUBLISH in a script, which cannot wait for other nodes.
 //!
-//! A node or router with subscribers keeps a call open to every node. On it, it sends its counts by name, and then each change.
+//! Each node or router with subscribers sends its counts from `announce.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt};
 use parking_lot::RwLock;
-use rivermark_mux::Method;
 use rivermark_protocol::commands::parsed::{Publish, Topic};
-use rivermark_types::{NodeId, versions};
 use rivermark_wire::peer::{SubscriberCounts, TopicCount};
-use tokio::time::sleep;
 use tonic::Status;
 
-use super::local::Local;
 use super::subscribers::receivers_in;
 
-/// Changes are sent at most this often, so that many subscriptions share a message.
-const SEND_INTERVAL: Duration = Duration::from_millis(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How much a node keeps of the names of one other node or router: about 300,000 short ones.
 const TABLE_BYTES_MAX: usize = 32 << 20;
 /// What a name counts besides its text.
@@ -84,54 +74,6 @@ impl Table {
         self.bytes += bytes;
         by_name.insert(Bytes::copy_from_slice(name), *subscribers);
     }
-}
-
-/// Tells all nodes about the subscribers of this process. Never returns.
-pub(super) async fn announce(local: &Local) {
-    let mut peers_up = local.cluster.raft.peers_up();
-    let mut called = BTreeSet::new();
-    let mut calls = FuturesUnordered::new();
-    local.subscribers.any().await;
-    _ = local
-        .cluster
-        .watch_topology()
-        .wait_for(|topology| topology.version() >= versions::LOGGED_MESSAGES)
-        .await;
-    loop {
-        let up = peers_up.borrow_and_update().clone();
-        for node in up.into_iter().filter(|node| *node != local.cluster.id()) {
-            if called.insert(node) {
-                calls.push(async move {
-                    announce_to(local, node).await;
-                    sleep(RETRY_PAUSE).await;
-                    node
-                });
-            }
-        }
-        tokio::select! {
-            biased;
-            Some(node) = calls.next() => {
-                called.remove(&node);
-            }
-            Ok(()) = peers_up.changed() => {}
-            else => return,
-        }
-    }
-}
-
-/// Returns when the call has ended.
-async fn announce_to(local: &Local, node: NodeId) -> Option<()> {
-    let calls = local.connect(node).await?;
-    let hello = SubscriberCounts { hello: local.hello(node), changed: Vec::new() };
-    let state = (Arc::clone(&local.subscribers), local.subscribers.watch_names());
-    let changes = stream::unfold(state, async |(subscribers, names)| {
-        sleep(SEND_INTERVAL).await;
-        let changed = subscribers.counts_of(names.take().await?);
-        Some((SubscriberCounts { hello: None, changed }, (subscribers, names)))
-    });
-    let mut responses =
-        calls.call::<_, ()>(Method::CountSubscribers, stream::iter([hello]).chain(changes)).await.ok()?;
-    responses.next().await.map(drop)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use super::local::{Local, publication};
 use super::node::NodePart;
 use super::router::RouterPart;
 use super::subscribers::Subscribers;
-use super::{counts, logged};
+use super::{announce, logged};
 use crate::clients::reply_budget::ReplyBudget;
 use crate::cluster::handle::ClusterHandle;
 
@@ -155,7 +155,7 @@ impl PubSub {
             }
         };
         stopping
-            .run_until_cancelled(join3(own_part, self.local.follow_slots(), counts::announce(&self.local)))
+            .run_until_cancelled(join3(own_part, self.local.follow_slots(), announce::announce(&self.local)))
             .await;
     }
 

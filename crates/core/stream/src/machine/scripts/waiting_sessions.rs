@@ -10,9 +10,9 @@ use rivermark_types::limits::NODES_MAX;
 
 /// The sessions that were postponed without having run a script in their batch, oldest first. Only the leader has this.
 #[derive(Debug, Default)]
-pub struct Turns(VecDeque<SessionId>);
+pub struct WaitingSessions(VecDeque<SessionId>);
 
-impl Turns {
+impl WaitingSessions {
     /// The session that has waited longest, of those in a batch.
     pub(super) fn next(&self, is_in_batch: impl Fn(SessionId) -> bool) -> Option<SessionId> {
         self.0.iter().copied().find(|session| is_in_batch(*session))
