@@ -111,6 +111,14 @@ fn old_voters_that_return_save_what_the_survivor_lacked_and_are_rebuilt() {
     cluster.kill(0);
     add_to_both(&mut connection, [&keys[0], &keys[1]]);
     let lost = ok(&mut connection, &format!("XADD {} * f lost", keys[0]));
+    // A follower learns of a commit a moment later, and stores that with its next write. Otherwise its file is only "unconfirmed".
+    cluster.wait_until("both replicas have applied the write", |it| {
+        let status = it.status(1);
+        let shard = items(&status["shards"]).find(|shard| shard["id"] == 1).expect("shard 1");
+        let applied: Vec<_> =
+            items(&shard["replicas"]).filter(|it| it["node"] != 1).map(|it| &it["applied"]).collect();
+        applied.len() == 2 && applied[0].is_u64() && applied[0] == applied[1]
+    });
     ok(&mut connection, "CONFIG SET stream-idmp-maxsize 7");
     for node in 1..3 {
         cluster.kill(node);
