@@ -214,6 +214,10 @@ impl<'a> Placement<'a> {
 
     /// Moves replicas from the fullest nodes to the emptiest, for as long as that costs no shard a zone.
     pub(super) fn balance(&mut self) {
+        // Wherever an only stream shard is, its nodes have all the load.
+        if self.shards.iter().filter(|shard| shard.id != ShardId::METADATA).count() <= 1 {
+            return;
+        }
         let mut by_load: Vec<usize> =
             (0..self.nodes.len()).filter(|node| self.nodes[*node].is_active).collect();
         loop {

@@ -252,6 +252,16 @@ fn scaling_copies_no_replica_twice_and_keeps_every_receiver_busy() {
 }
 
 #[test]
+fn an_only_shard_stays_where_it_is_when_nodes_are_added() {
+    for bytes in [0, 10 * GIB] {
+        let mut model = Model::new(3, 1, 0);
+        model.bytes = [(1, bytes)].into();
+        model.reach(GoalChange::Scale(6));
+        assert_eq!((model.machine.topology().nodes().len(), model.moves), (6, 0));
+    }
+}
+
+#[test]
 fn zones_come_before_balance() {
     let mut model = Model::new(12, 64, 0);
     for node in 1..=12u64 {
