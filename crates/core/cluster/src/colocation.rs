@@ -11,7 +11,7 @@ pub struct Colocation {
     /// The node or router of the client.
     pub node: NodeId,
     pub at: UnixMillis,
-    /// The names of two of its keys.
+    /// The names of two of its keys. For a command in a script that needs all keys, both are the name of that command.
     pub names: [Bytes; 2],
 }
 

@@ -13,8 +13,12 @@ use crate::command::Command;
 use crate::machine::Machine;
 
 /// The machine of the metadata shard.
-pub const METADATA: MachineKind =
-    MachineKind { empty: || Box::new(Machine::new()), restore, blocks_of: |_| None };
+pub const METADATA: MachineKind = MachineKind {
+    empty: || Box::new(Machine::new()),
+    restore,
+    scan: |pieces| Ok(restore(pieces)?.roots()),
+    blocks_of: |_| None,
+};
 
 impl StateMachine for Machine {
     fn apply_payload(&mut self, payload: &Bytes, _: &dyn Blobs) -> Result<Applied, ApplyError> {

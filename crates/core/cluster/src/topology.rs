@@ -886,6 +886,13 @@ impl Topology {
         }
     }
 
+    /// Whether lowering the replication could leave a shard whose other replicas cannot outvote the clocks of these nodes.
+    pub fn may_follow_clocks_of(&self, nodes: &BTreeSet<NodeId>, replication: u32) -> bool {
+        let wrong = |shard: &Shard| shard.replicas.iter().filter(|node| nodes.contains(node)).count();
+        let replication = replication as usize;
+        replication < self.replication() && self.stream_shards().any(|shard| 2 * wrong(shard) >= replication)
+    }
+
     /// Whether the goal of `wanted` separates slots. One that only repeats the pending goal does not begin that.
     pub fn begins_split(&self, wanted: &Self) -> bool {
         let old = self.goal();

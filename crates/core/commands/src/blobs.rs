@@ -88,6 +88,10 @@ pub struct Footprint {
     pub cold: u64,
     /// The cold blobs that were dropped or replaced. Only differences are meaningful.
     pub garbage: u64,
+    /// About what the values take in a snapshot.
+    pub value_records: u64,
+    /// What the streams take in memory besides their blobs. In a snapshot that is usually far less.
+    pub stream_state: u64,
     /// False until the shard's log has recorded `versions::HISTORY`. Until then snapshots contain the entries.
     pub has_history: bool,
 }

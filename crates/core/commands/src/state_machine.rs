@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use rivermark_types::{BlobRef, ShardId, Stamp, UnixMillis};
+use rivermark_types::{BlobRef, Roots, ShardId, Stamp, UnixMillis};
 
 use crate::batch::PartOutcome;
 use crate::blobs::{BlobResult, Blobs, MissingBlob};
@@ -42,6 +42,12 @@ pub trait StateMachine: Tiered + Any + Send + Sync {
 
     /// A copy that shares memory with the machine until either changes.
     fn fork(&self) -> Box<dyn StateMachine>;
+
+    /// Takes the keys out of a machine that a snapshot is about to replace, so that both need not fit into memory. Until it is
+    /// replaced, it must apply nothing and answer no query.
+    fn unload(&mut self) -> Option<DeferredDrop> {
+        None
+    }
 
     /// Values that the last payload removed and that are expensive to drop.
     fn take_discarded(&mut self) -> Vec<DeferredDrop> {
@@ -169,6 +175,8 @@ pub struct MachineKind {
     pub empty: fn() -> Box<dyn StateMachine>,
     /// Restores a machine from its image; fails if a piece cannot be read, or if the pieces are not a valid image.
     pub restore: fn(&mut Pieces<'_>) -> io::Result<Box<dyn StateMachine>>,
+    /// Returns the roots of the machine in an image, and keeps none of its keys in memory. It fails if the image is damaged.
+    pub scan: fn(&mut Pieces<'_>) -> io::Result<Roots>,
     /// The blocks that a section lists; `None` if the blob is no section.
     pub blocks_of: fn(&Bytes) -> Option<Vec<BlobRef>>,
 }

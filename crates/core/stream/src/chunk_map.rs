@@ -7,6 +7,7 @@
 //! Invariants: no node is empty; all runs have the same depth; keys ascend; a subtree's `first` and `len` agree with its node. Where
 //! runs are cut is not part of a map's value, since it depends on the order of changes.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
@@ -60,8 +61,7 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     pub fn get(&self, key: &K) -> Option<&V> {
-        let run = self.run_of(key)?;
-        Some(&run[find(run, key).ok()?].1)
+        self.get_by(|own| own.cmp(key))
     }
 
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
@@ -69,15 +69,7 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     pub fn get_key_value_mut(&mut self, key: &K) -> Option<(&K, &mut V)> {
-        let mut node = self.root.as_mut()?;
-        while let Node::Branch(children) = &**node {
-            let index = child_of(children, key)?;
-            node = &mut Arc::make_mut(node).children_mut()[index].node;
-        }
-        let at = find(node.items(), key).ok()?;
-        let Node::Run(items) = Arc::make_mut(node) else { unreachable!("the loop ends at a run") };
-        let (key, value) = &mut items[at];
-        Some((key, value))
+        self.get_mut_by(|own| own.cmp(key))
     }
 
     pub fn contains_key(&self, key: &K) -> bool {
@@ -86,7 +78,7 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
 
     /// The item with the greatest key not above `key`.
     pub fn floor(&self, key: &K) -> Option<&(K, V)> {
-        let run = self.run_of(key)?;
+        let run = self.run_of(|own| own.cmp(key))?;
         run[..run.partition_point(|(own, _)| own <= key)].last()
     }
 
@@ -163,23 +155,47 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
         self.search(key).map_or_else(|position| position, |position| position + 1)
     }
 
-    /// Like a slice's `binary_search`.
     fn search(&self, key: &K) -> Result<usize, usize> {
+        self.search_by(|own| own.cmp(key))
+    }
+}
+
+/// Access by a key that has another type than the stored ones. `compare` tells how a stored key compares with it.
+impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
+    pub fn get_by(&self, compare: impl Fn(&K) -> Ordering + Copy) -> Option<&V> {
+        let run = self.run_of(compare)?;
+        Some(&run[find(run, compare).ok()?].1)
+    }
+
+    pub fn get_mut_by(&mut self, compare: impl Fn(&K) -> Ordering + Copy) -> Option<(&K, &mut V)> {
+        let mut node = self.root.as_mut()?;
+        while let Node::Branch(children) = &**node {
+            let index = child_of(children, compare)?;
+            node = &mut Arc::make_mut(node).children_mut()[index].node;
+        }
+        let at = find(node.items(), compare).ok()?;
+        let Node::Run(items) = Arc::make_mut(node) else { unreachable!("the loop ends at a run") };
+        let (key, value) = &mut items[at];
+        Some((key, value))
+    }
+
+    /// Like a slice's `binary_search_by`.
+    pub fn search_by(&self, compare: impl Fn(&K) -> Ordering + Copy) -> Result<usize, usize> {
         let mut node = self.root.as_deref().ok_or(0_usize)?;
         let mut before = 0;
         while let Node::Branch(children) = node {
-            let index = child_of(children, key).ok_or(before)?;
+            let index = child_of(children, compare).ok_or(before)?;
             before += total_len(&children[..index]);
             node = &children[index].node;
         }
-        find(node.items(), key).map(|at| before + at).map_err(|at| before + at)
+        find(node.items(), compare).map(|at| before + at).map_err(|at| before + at)
     }
 
     /// The only run that may hold the key.
-    fn run_of(&self, key: &K) -> Option<&[(K, V)]> {
+    fn run_of(&self, compare: impl Fn(&K) -> Ordering + Copy) -> Option<&[(K, V)]> {
         let mut node = self.root.as_deref()?;
         while let Node::Branch(children) = node {
-            node = &children[child_of(children, key)?].node;
+            node = &children[child_of(children, compare)?].node;
         }
         Some(node.items())
     }
@@ -401,8 +417,8 @@ impl<K: Ord + Clone, V: Clone> Subtree<K, V> {
     }
 }
 
-fn find<K: Ord, V>(run: &[(K, V)], key: &K) -> Result<usize, usize> {
-    run.binary_search_by(|(own, _)| own.cmp(key))
+fn find<K, V>(run: &[(K, V)], compare: impl Fn(&K) -> Ordering) -> Result<usize, usize> {
+    run.binary_search_by(|(own, _)| compare(own))
 }
 
 fn total_len<K, V>(children: &[Subtree<K, V>]) -> usize {
@@ -410,12 +426,12 @@ fn total_len<K, V>(children: &[Subtree<K, V>]) -> usize {
 }
 
 /// `None` if the key is below all.
-fn child_of<K: Ord, V>(children: &[Subtree<K, V>], key: &K) -> Option<usize> {
+fn child_of<K, V>(children: &[Subtree<K, V>], compare: impl Fn(&K) -> Ordering) -> Option<usize> {
     // Most keys are recent ids.
-    if children.last()?.first <= *key {
+    if compare(&children.last()?.first).is_le() {
         return Some(children.len() - 1);
     }
-    children.partition_point(|child| child.first <= *key).checked_sub(1)
+    children.partition_point(|child| compare(&child.first).is_le()).checked_sub(1)
 }
 
 /// The child that has a position, and the position within it. The search begins at the nearer end. `len` belongs to the last child.

@@ -100,7 +100,8 @@ impl Change<'_> {
             settings: self.settings,
             blobs: self.context.blobs,
             now: self.stamp,
-            source: QuerySource::Transaction { version: self.version() },
+            source: QuerySource::Transaction,
+            version: self.version(),
         }
     }
 
@@ -189,7 +190,7 @@ impl Change<'_> {
     pub fn memory_bytes(&self) -> usize {
         let in_transit =
             if self.version.0 >= versions::ORDERED_OUTBOX { self.cross_shard.memory_bytes() } else { 0 };
-        self.keyspace.memory_bytes().saturating_add(in_transit)
+        self.keyspace.counted_bytes(self.version.0).saturating_add(in_transit)
     }
 
     /// The rejection, if the shard cannot apply a command now regardless of its streams. A transaction is checked as a

@@ -34,7 +34,7 @@ pub fn check(machine: &Machine, blobs: &dyn Blobs) -> Result<(), Violation> {
         shard(session.last_seen <= machine.last_stamp, "no session was seen after the last stamp")?;
     }
     shard(
-        slot_epoch == 0 || keyspace.objects().all(|(key, _)| machine.owns(key)),
+        slot_epoch == 0 || keyspace.objects().all(|(key, _)| machine.owns(&key)),
         "the shard owns the slot of every key",
     )?;
     shard(machine.migration.last_attach <= slot_epoch, "an Attach raises the slot epoch")?;
@@ -64,6 +64,7 @@ fn check_keyspace(keyspace: &Keyspace, blobs: &dyn Blobs) -> Result<(), Violatio
     shard(keyspace.timers().matches(timers), "the alarm index holds the alarms of the streams")?;
     shard(keyspace.freed_dead_letters.is_empty(), "dead letters are delivered once their key is free")?;
     for (key, object) in keyspace.objects() {
+        let key = &*key;
         let holds = |holds: bool, claim| {
             holds.then_some(()).ok_or_else(|| Violation { claim, key: Some(key.clone()) })
         };

@@ -11,8 +11,10 @@ mod prepared;
 mod removed;
 mod stream_mut;
 mod terms;
+pub(crate) mod value_key;
 mod values;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use rivermark_commands::DeferredDrop;
@@ -240,6 +242,11 @@ impl Keyspace {
         self.totals.usage.bytes + self.values.memory_bytes()
     }
 
+    /// What it counts for towards `maxmemory` in a cluster of this version.
+    pub fn counted_bytes(&self, version: u32) -> usize {
+        self.totals.usage.bytes + self.values.counted_bytes(version)
+    }
+
     /// The usage of the streams.
     pub fn usage(&self) -> Usage {
         self.totals.usage
@@ -330,7 +337,7 @@ impl Keyspace {
     }
 
     /// In key order.
-    pub fn objects(&self) -> impl Iterator<Item = (&StreamKey, ObjectRef<'_>)> {
+    pub fn objects(&self) -> impl Iterator<Item = (Cow<'_, StreamKey>, ObjectRef<'_>)> {
         in_key_order(self.iter(), self.values.by_key().iter())
     }
 
@@ -338,7 +345,7 @@ impl Keyspace {
     pub fn visit_from(&self, from: KeyPosition, mut visit: impl FnMut(&StreamKey, ObjectRef<'_>) -> bool) {
         let start = StreamKey::lower_bound(from);
         let streams = self.streams.range_from(&start).map(|(key, stream)| (key, &**stream));
-        _ = in_key_order(streams, self.values.by_key().range_from(&start)).all(|(key, it)| visit(key, it));
+        _ = in_key_order(streams, self.values.range_from(&start)).all(|(key, it)| visit(&key, it));
     }
 
     /// Adds a key exactly as given, deadline and version included; false if it already exists.
@@ -351,7 +358,7 @@ impl Keyspace {
         self.index_deadline(&key, None, object.view().deadline());
         self.restore_version(object.view().version());
         match object {
-            Object::Value(value) => self.values.insert(key, value),
+            Object::Value(value) => self.values.insert(&key, value),
             Object::Stream(stream) => {
                 let usage = Usage::with_key(&key, &stream);
                 self.totals.usage += usage;
@@ -370,7 +377,7 @@ impl Keyspace {
         if let Object::Value(value) = &mut object
             && self.values.has_dead_letters(key)
         {
-            self.values.change(key, |_, replaced| value.inherit_dead_letters(replaced));
+            self.values.change(key, |replaced| value.inherit_dead_letters(replaced));
         }
         self.remove_unrecorded(key);
         object.set_version(self.totals.version + 1);
@@ -438,7 +445,7 @@ impl Keyspace {
     }
 
     pub fn value(&self, key: &StreamKey) -> Option<&Value> {
-        self.values.by_key().get(key)
+        self.values.get(key)
     }
 
     /// Lets `change` edit a value, but not its deadline. It also returns whether WATCH is to notice.
@@ -449,8 +456,8 @@ impl Keyspace {
     ) -> Option<T> {
         // A cheap change may make a set so small that it is rebuilt, which drops any number of stale names.
         let unswept = self.values.unswept(key).cloned();
-        let result = self.values.change(key, |key, value| {
-            self.recent.record(key);
+        let result = self.values.change(key, |value| {
+            self.recent.record(&key.detached());
             let (result, is_noticed) = change(value);
             if is_noticed {
                 self.totals.version += 1;
@@ -527,7 +534,7 @@ impl Keyspace {
             return self.flush_all();
         }
         let keys = self.objects().map(|(key, _)| key).filter(|key| key.database() == database);
-        for key in &keys.cloned().collect::<Vec<StreamKey>>() {
+        for key in &keys.map(Cow::into_owned).collect::<Vec<StreamKey>>() {
             self.remove_with_dead_letters(key);
         }
     }
@@ -569,7 +576,7 @@ impl Keyspace {
                 *removed = RemovedKeys::all_up_to(version);
             } else {
                 for (key, object) in self.objects() {
-                    removed.record(key, object.version());
+                    removed.record(&key, object.version());
                 }
             }
         }
@@ -612,7 +619,7 @@ impl Keyspace {
         let mut extracted = Self {
             removed_keys: self.removed_keys.as_mut().map(|removed| removed.extract(&leaves)),
             streams: self.streams.extract(predicate),
-            values: self.values.extract(predicate),
+            values: self.values.extract(&leaves),
             deadlines: self.deadlines.extract(|(_, key)| predicate(key)),
             totals: Totals {
                 version: self.totals.version,
@@ -640,7 +647,7 @@ impl Keyspace {
     /// WATCH notices every change.
     pub fn merge(&mut self, other: &Self) {
         for (key, _) in other.objects() {
-            self.remove_with_dead_letters(key);
+            self.remove_with_dead_letters(&key);
         }
         if let Some(removed) = &other.removed_keys {
             self.removed_keys.get_or_insert_default().merge(removed);

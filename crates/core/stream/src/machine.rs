@@ -366,7 +366,7 @@ impl Machine {
     /// The size of user data: keys, values, entries, groups, pending entries and idempotent ids, and data in transit between
     /// shards. It is the same on all replicas. A slot image counts at its target.
     pub fn memory_bytes(&self) -> usize {
-        self.keyspace.memory_bytes().saturating_add(self.cross_shard.memory_bytes())
+        self.keyspace.counted_bytes(self.version.0).saturating_add(self.cross_shard.memory_bytes())
     }
 
     pub fn bounds(&self) -> &Bounds {
@@ -383,11 +383,11 @@ impl Machine {
     }
 
     pub fn has_values(&self) -> bool {
-        self.keyspace.values().memory_bytes() > 0
+        self.keyspace.has_values()
     }
 
     pub fn value_totals(&self) -> impl Iterator<Item = (ValueType, ValueTotals)> {
-        self.keyspace.values().totals()
+        self.keyspace.values().totals(self.version.0)
     }
 
     /// The keys that hold a value although dead letters were sent to them, each with the number of those.
@@ -408,7 +408,8 @@ impl Machine {
     }
 
     pub fn key_view<'a>(&'a self, key: &'a StreamKey, now: UnixMillis) -> Option<KeyView<'a>> {
-        Some(KeyView { key, object: self.keyspace.object(key)? }).filter(|view| view.exists_at(now))
+        Some(KeyView { key, object: self.keyspace.object(key)?, version: self.version.0 })
+            .filter(|view| view.exists_at(now))
     }
 
     pub(crate) fn own_and_detached(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
@@ -425,7 +426,7 @@ impl Machine {
 
     /// Visits the keys from a position on until `visit` returns false, including expired ones that have not been removed yet.
     pub fn visit_keys(&self, from: KeyPosition, mut visit: impl FnMut(KeyView<'_>) -> bool) {
-        self.keyspace.visit_from(from, |key, object| visit(KeyView { key, object }));
+        self.keyspace.visit_from(from, |key, object| visit(KeyView { key, object, version: self.version.0 }));
     }
 }
 
@@ -537,6 +538,7 @@ impl Machine {
             blobs,
             now: now.max(self.last_stamp),
             source: QuerySource::Client,
+            version: self.version(),
         }
     }
 }
@@ -566,7 +568,7 @@ impl Machine {
     /// The slot image: its migration's id, its slots, and its size, which [`Self::memory_bytes`] does not include.
     pub fn detached(&self) -> Option<(u64, &[SlotRange], u64)> {
         let image = self.migration.image.as_ref()?;
-        Some((image.head.id, &image.head.slots, image.memory_bytes() as u64))
+        Some((image.head.id, &image.head.slots, image.counted_bytes(self.version.0) as u64))
     }
 
     /// The source and the id of a slot image that must be offered before the batch is applied.

@@ -114,8 +114,8 @@ impl MigrationState {
 
 impl DetachedSlots {
     /// What it takes from the source's memory, and adds to the target's.
-    pub fn memory_bytes(&self) -> usize {
-        self.keyspace.memory_bytes() + self.letters.memory_bytes()
+    pub fn counted_bytes(&self, version: u32) -> usize {
+        self.keyspace.counted_bytes(version) + self.letters.memory_bytes()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Implements [`StateMachine`] for stream shards.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::CachedOnly;
@@ -15,7 +16,7 @@ use rivermark_types::{Stamp, UnixMillis};
 use crate::machine::decoded::DecodedBatch;
 use crate::machine::{self, Machine};
 use crate::sizes::steps_of_bytes;
-use crate::snapshot::{Snapshot, SnapshotRestore};
+use crate::snapshot::{RestoreError, Snapshot, SnapshotRestore};
 use crate::stream::section::blocks_of;
 use crate::{commands, cost, needs};
 
@@ -27,7 +28,13 @@ pub const fn streams_with_sections_of<const BLOCKS: usize>() -> MachineKind {
     assert!(BLOCKS > 0 && BLOCKS <= SECTION_BLOCKS_MAX);
     MachineKind {
         empty: || Box::new(Machine { section_blocks_max: BLOCKS, ..Machine::new(Settings::default()) }),
-        restore: |pieces| Ok(Box::new(Machine { section_blocks_max: BLOCKS, ..restore(pieces)? })),
+        restore: |pieces| {
+            Ok(Box::new(Machine {
+                section_blocks_max: BLOCKS,
+                ..read(pieces, SnapshotRestore::new(), SnapshotRestore::finish)?
+            }))
+        },
+        scan: |pieces| read(pieces, SnapshotRestore::without_keys(), SnapshotRestore::finish_roots),
         blocks_of,
     }
 }
@@ -91,6 +98,11 @@ impl StateMachine for Machine {
         Box::new(self.clone())
     }
 
+    /// A slot image stays, because the replica of its target may need it at any time.
+    fn unload(&mut self) -> Option<DeferredDrop> {
+        Some(Arc::new(std::mem::take(&mut self.keyspace)))
+    }
+
     fn take_discarded(&mut self) -> Vec<DeferredDrop> {
         std::mem::take(&mut self.keyspace.discarded)
     }
@@ -140,11 +152,14 @@ fn replicated(batch: &Batch, applied: machine::Applied) -> Applied {
     Applied { answer: Answer::Parts(parts), effects, tally, is_checkpoint: batch.parts.is_empty() }
 }
 
-fn restore(pieces: &mut Pieces<'_>) -> io::Result<Machine> {
+fn read<T>(
+    pieces: &mut Pieces<'_>,
+    mut restore: SnapshotRestore,
+    finish: fn(SnapshotRestore) -> Result<T, RestoreError>,
+) -> io::Result<T> {
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-    let mut restore = SnapshotRestore::new();
     for piece in pieces {
         restore.push(&piece?).map_err(invalid)?;
     }
-    restore.finish().map_err(invalid)
+    finish(restore).map_err(invalid)
 }

@@ -29,6 +29,9 @@ pub const VALUE: usize = 56;
 pub const COLLECTION: usize = 640;
 /// A member of such a collection.
 pub const MEMBER: usize = 48;
+/// In place of [`VALUE`] and, in a list, of [`MEMBER`], from `versions::SMALLER_VALUES` on.
+pub const SMALLER_VALUE: usize = 32;
+pub const LIST_ITEM: usize = 24;
 
 /// How many steps of a batch's timers an entry of this size counts as.
 pub fn steps_to_copy(bytes: usize) -> u64 {

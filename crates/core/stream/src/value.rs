@@ -1,7 +1,7 @@
 //! One value: a string, or a collection, which is a hash, a set, a sorted set or a list.
 //!
-//! Invariants: a collection in the keyspace is not empty; it is packed exactly if it is small. So its form and its accounted
-//! size follow from its members, however a replica came by them.
+//! Invariants: a collection in the keyspace is not empty, and is packed if it has at most half of what that form holds. Above
+//! that, its form may differ between replicas. So no reply and no accounted size depends on the form.
 
 pub(crate) mod collection;
 pub(crate) mod combination;
@@ -9,13 +9,18 @@ pub(crate) mod float;
 mod hash;
 mod list;
 pub(crate) mod member;
+mod packed;
 pub(crate) mod reply;
 mod sample;
 mod scan;
 mod set;
+mod size;
 mod sorted_set;
+mod sorted_tree;
 pub(crate) mod substring;
 mod table;
+#[cfg(test)]
+mod tests;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,18 +29,18 @@ use bytes::Bytes;
 use rivermark_commands::Fields;
 use rivermark_commands::query::Direction;
 use rivermark_commands::value::{Extent, ValueType};
-use rivermark_commands::varint::{put_varint, take_varint};
 use rivermark_types::UnixMillis;
 use rivermark_types::limits::STRING_BYTES_MAX;
 
 use self::collection::Collection;
-use self::member::{Member, Text, shared};
+use self::member::{Item, Member, MemberRef, Text, shared};
+use self::packed::Packed;
+use self::sorted_set::SortedSet;
 use crate::chunk_map::ChunkMap;
 use crate::sizes;
 
-/// Every command on a packed collection unpacks it, which these limits keep to a few microseconds.
-const PACKED_MEMBERS_MAX: usize = 32;
-const PACKED_BYTES_MAX: usize = 2048;
+/// A string up to this size is copied for each edit.
+const COPIED_BYTES_MAX: usize = 2048;
 
 /// Clones share their contents until either side changes them.
 #[derive(Clone, Debug)]
@@ -54,8 +59,8 @@ enum Contents {
     String(Text),
     /// A long string that was edited, so that the next edit need not copy it. No reply or record shows the difference.
     Buffer(Buffer),
-    /// With the number of members. The maps of a collection would take several times their size.
-    Packed(ValueType, u8, Text),
+    /// The maps of a small collection would take several times its size.
+    Packed(Packed),
     Unpacked(Arc<Collection>),
 }
 
@@ -84,7 +89,7 @@ impl Letters {
 impl Value {
     /// A value without members. It must get one before it enters the keyspace.
     pub fn empty(kind: ValueType) -> Self {
-        let contents = Contents::Packed(kind, 0, Text::default());
+        let contents = Contents::Packed(Packed::new(kind));
         Self { version: 1, deadline: UnixMillis::default(), contents, letters: None }
     }
 
@@ -93,15 +98,13 @@ impl Value {
     }
 
     pub fn of(collection: Collection) -> Self {
-        let contents =
-            if is_small(&collection) { pack(&collection) } else { Contents::Unpacked(Arc::new(collection)) };
-        Self { contents, ..Self::empty(ValueType::String) }
+        Self { contents: Contents::of(collection), ..Self::empty(ValueType::String) }
     }
 
     pub fn value_type(&self) -> ValueType {
         match &self.contents {
             Contents::String(_) | Contents::Buffer(_) => ValueType::String,
-            Contents::Packed(kind, ..) => *kind,
+            Contents::Packed(packed) => packed.value_type(),
             Contents::Unpacked(collection) => collection.value_type(),
         }
     }
@@ -118,25 +121,18 @@ impl Value {
     pub fn length(&self) -> usize {
         match &self.contents {
             Contents::String(_) | Contents::Buffer(_) => 1,
-            Contents::Packed(_, length, _) => usize::from(*length),
+            Contents::Packed(packed) => packed.length(),
             Contents::Unpacked(collection) => collection.length(),
         }
-    }
-
-    pub fn memory_bytes(&self) -> usize {
-        let contents = match &self.contents {
-            Contents::String(text) | Contents::Packed(_, _, text) => text.len(),
-            Contents::Buffer(buffer) => buffer.as_ref().len(),
-            Contents::Unpacked(it) => sizes::COLLECTION + it.length() * sizes::MEMBER + it.text_bytes(),
-        };
-        sizes::VALUE + contents + self.letters.as_ref().map_or(0, |letters| letters.bytes)
     }
 
     /// How many members of a collection, or bytes of a string, an operation visits. For a read, all replicas must get the same
     /// number, because it counts towards the limit on what a transaction returns.
     pub fn visited(&self, extent: Extent<'_>) -> usize {
         let length = self.as_string().map_or(self.length(), <[u8]>::len);
-        match (extent, self.as_large()) {
+        let is_searched = matches!(extent, Extent::Scored(_) | Extent::Selected(_)) && !self.is_tiny();
+        let searched = if is_searched { self.collection() } else { None };
+        match (extent, searched.as_deref()) {
             (Extent::Named(count), _) => count,
             (Extent::UpTo(count), _) => length.min(count as usize),
             (Extent::Within(range), _) => range.within(length).len(),
@@ -187,64 +183,67 @@ impl Value {
         }
         bytes.resize(length.max(bytes.len()), 0);
         let result = edit(bytes);
-        if bytes.len() <= PACKED_BYTES_MAX {
+        if bytes.len() <= COPIED_BYTES_MAX {
             self.contents = Contents::String(bytes[..].into());
         }
         result
     }
 
-    /// The collection, unless it is small enough to be packed.
-    pub fn as_large(&self) -> Option<&Collection> {
-        if let Contents::Unpacked(collection) = &self.contents { Some(collection) } else { None }
-    }
-
     /// `None` for a string.
     pub fn collection(&self) -> Option<Cow<'_, Collection>> {
-        if let Some(large) = self.as_large() {
-            return Some(Cow::Borrowed(large));
+        match &self.contents {
+            Contents::String(_) | Contents::Buffer(_) => None,
+            Contents::Packed(packed) => Some(Cow::Owned(packed.clone().into())),
+            Contents::Unpacked(collection) => Some(Cow::Borrowed(collection)),
         }
-        let mut collection = Collection::new(self.value_type())?;
-        for member in self.members_from(0) {
-            collection.push(member);
-        }
-        Some(Cow::Owned(collection))
     }
 
     /// `None` for a string.
     pub fn change_collection<T>(&mut self, change: impl FnOnce(&mut Collection) -> T) -> Option<T> {
-        if self.as_large().is_none() {
-            self.contents = Contents::Unpacked(Arc::new(self.collection()?.into_owned()));
+        match &mut self.contents {
+            Contents::String(_) | Contents::Buffer(_) => None,
+            Contents::Packed(packed) => {
+                let empty = Packed::new(packed.value_type());
+                let mut collection = std::mem::replace(packed, empty).into();
+                let result = change(&mut collection);
+                self.contents = Contents::of(collection);
+                Some(result)
+            }
+            Contents::Unpacked(shared) => {
+                let collection = Arc::make_mut(shared);
+                let result = change(collection);
+                if let Some(packed) = pack_if_small(collection) {
+                    self.contents = Contents::Packed(packed);
+                }
+                Some(result)
+            }
         }
-        let Contents::Unpacked(shared) = &mut self.contents else { unreachable!("it was just unpacked") };
-        let collection = Arc::make_mut(shared);
-        let result = change(collection);
-        if is_small(collection) {
-            self.contents = pack(collection);
-        }
-        Some(result)
     }
 
-    /// See [`sorted_set`].
+    /// See [`sorted_tree`].
     pub fn has_stale_names(&self) -> bool {
-        matches!(self.as_large(), Some(Collection::SortedSet(set)) if set.has_stale_names())
+        let Contents::Unpacked(collection) = &self.contents else { return false };
+        matches!(&**collection, Collection::SortedSet(SortedSet::Tree(tree)) if tree.has_stale_names())
     }
 
     pub fn sweep_stale_names(&mut self, count: usize) {
         if let Contents::Unpacked(shared) = &mut self.contents
-            && let Collection::SortedSet(set) = Arc::make_mut(shared)
+            && let Collection::SortedSet(SortedSet::Tree(tree)) = Arc::make_mut(shared)
         {
-            set.sweep(count);
+            tree.sweep(count);
         }
     }
 
     /// The members from a position on, in the order in which [`Self::extend`] takes them.
-    pub fn members_from(&self, position: usize) -> Box<dyn Iterator<Item = Member> + Send + '_> {
+    pub fn members_from(&self, position: usize) -> Box<dyn Iterator<Item = MemberRef<'_>> + Send + '_> {
         match &self.contents {
-            Contents::String(text) => Box::new(std::iter::once(Member::of(text)).skip(position)),
-            Contents::Buffer(buffer) => {
-                Box::new(std::iter::once(buffer).skip(position).map(|it| Member::of(&it.as_ref().into())))
+            Contents::String(text) => {
+                Box::new(std::iter::once(MemberRef::of(Item::Shared(text))).skip(position))
             }
-            Contents::Packed(_, _, packed) => Box::new(unpack(packed).skip(position)),
+            Contents::Buffer(buffer) => {
+                Box::new(std::iter::once(MemberRef::of(Item::Borrowed(buffer.as_ref()))).skip(position))
+            }
+            Contents::Packed(packed) => Box::new(packed.iter().skip(position)),
             Contents::Unpacked(collection) => collection.members_from(position),
         }
     }
@@ -255,14 +254,13 @@ impl Value {
             return true;
         }
         if self.value_type() != ValueType::String {
-            let push_all = |it: &mut Collection| {
-                for member in members {
-                    if !it.push(member) {
-                        return false;
-                    }
-                }
-                true
-            };
+            if self.length() == 0
+                && let Some(packed) = Packed::of_records(self.value_type(), &members)
+            {
+                self.contents = Contents::Packed(packed);
+                return true;
+            }
+            let push_all = |it: &mut Collection| members.iter().all(|member| it.push(member));
             return self.change_collection(push_all) == Some(true);
         }
         let is_only = self.length() + members.len() == 1;
@@ -303,56 +301,28 @@ impl Value {
     /// Whether the invariants hold; for [`crate::invariants`].
     pub fn is_valid(&self) -> bool {
         let mut rebuilt = Self { letters: self.letters.clone(), ..Self::empty(self.value_type()) };
+        let owned = |it: MemberRef<'_>| Member {
+            number: it.number,
+            name: it.name.to_text(),
+            value: it.value.to_text(),
+        };
         self.length() > 0
-            && rebuilt.extend(self.members_from(0).collect())
+            && rebuilt.extend(self.members_from(0).map(owned).collect())
             && (rebuilt.length(), rebuilt.memory_bytes()) == (self.length(), self.memory_bytes())
     }
 }
 
-fn is_small(collection: &Collection) -> bool {
-    collection.length() <= PACKED_MEMBERS_MAX && collection.text_bytes() <= PACKED_BYTES_MAX
-}
-
-fn pack(collection: &Collection) -> Contents {
-    let mut packed = Vec::new();
-    for Member { number, name, value } in collection.members_from(0) {
-        put_varint(&mut packed, number);
-        for text in [name, value] {
-            put_varint(&mut packed, text.len() as u64);
-            packed.extend_from_slice(&text);
+impl Contents {
+    fn of(collection: Collection) -> Self {
+        match collection.into_packed() {
+            Ok(packed) => Self::Packed(packed),
+            Err(tree) => pack_if_small(&tree).map_or_else(|| Self::Unpacked(Arc::new(tree)), Self::Packed),
         }
     }
-    Contents::Packed(collection.value_type(), collection.length() as u8, packed[..].into())
 }
 
-fn unpack(mut packed: &[u8]) -> impl Iterator<Item = Member> {
-    std::iter::from_fn(move || {
-        let number = take_varint(&mut packed)?;
-        let mut text = || {
-            let length = take_varint(&mut packed)? as usize;
-            packed.split_off(..length).map(Text::from)
-        };
-        Some(Member { number, name: text()?, value: text()? })
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_value_stays_small_because_millions_are_in_memory() {
-        assert!(size_of::<super::Value>() <= 40, "{}", size_of::<super::Value>());
-    }
-
-    #[test]
-    fn a_long_string_is_edited_in_place_unless_a_copy_shares_it() {
-        let mut value = super::Value::string(&[b'a'; 100_000]);
-        let address = value.edit_string(100_001, |bytes| bytes.as_ptr());
-        for length in 100_002..101_000 {
-            assert_eq!(value.edit_string(length, |bytes| bytes.as_ptr()), address);
-        }
-        let copy = value.clone();
-        value.edit_string(0, |bytes| bytes[0] = b'b');
-        assert_eq!([&copy, &value].map(|it| it.as_string().map(|bytes| bytes[0])), [Some(b'a'), Some(b'b')]);
-        assert!(value.is_valid());
-    }
+/// Only at half of the limits, so that a collection near them does not change its form with each command.
+fn pack_if_small(tree: &Collection) -> Option<Packed> {
+    packed::fits(2 * tree.length(), 2 * tree.text_bytes())
+        .then(|| Packed::of(tree.value_type(), tree.members_from(0)))
 }

@@ -24,6 +24,8 @@ pub(crate) struct View<'a> {
     pub blobs: &'a dyn Blobs,
     pub now: UnixMillis,
     pub source: QuerySource,
+    /// The cluster's.
+    pub version: u32,
 }
 
 /// Where a query comes from.
@@ -33,7 +35,7 @@ pub(crate) enum QuerySource {
     Client,
     /// From a transaction. Every replica answers it, so the answer must follow from the replicated state
     /// alone, which includes the cluster's version.
-    Transaction { version: u32 },
+    Transaction,
 }
 
 impl<'a> View<'a> {

@@ -93,6 +93,11 @@ impl StreamKey {
         Self { position, database, name }
     }
 
+    /// Puts a key together again without hashing its name. The parts must be those of one key.
+    pub const fn from_parts(position: KeyPosition, database: DatabaseIndex, name: Bytes) -> Self {
+        Self { position, database, name }
+    }
+
     /// A key that sorts before every key at `position` and after every key below it. It is only a bound: its
     /// name is empty, and its hash does not belong to that name.
     pub const fn lower_bound(position: KeyPosition) -> Self {

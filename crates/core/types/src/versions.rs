@@ -96,3 +96,5 @@ pub const SCRIPT_CACHE_SIZE: u32 = 11;
 pub const LONG_SCRIPTS: u32 = 11;
 /// The messages of scripts and transactions are published by their shard's leader, in the order of the log.
 pub const LOGGED_MESSAGES: u32 = 11;
+/// Values count for less towards `maxmemory`, most of all collections of up to 128 members.
+pub const SMALLER_VALUES: u32 = 11;

@@ -49,7 +49,7 @@ enum Content<'a> {
 impl Snapshot {
     /// In the order of keys.
     pub fn stream_images(&self) -> impl Iterator<Item = StreamImage<'_>> {
-        self.objects().map(|(key, object)| StreamImage { key: key.clone(), object })
+        self.objects().map(|(key, object)| StreamImage { key: key.into_owned(), object })
     }
 }
 

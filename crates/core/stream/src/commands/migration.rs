@@ -33,7 +33,7 @@ fn set_map(change: &mut Change<'_>, map: &SlotMap) -> BlobResult<()> {
     let has_ended = |id: u64| map.epoch >= id && !map.migrations.contains(&id);
     if let Some(image) = change.migration.image.take_if(|image| has_ended(image.head.id)) {
         change.keyspace.count_as_garbage(&image.keyspace);
-        change.keyspace.discard(image.memory_bytes(), image);
+        change.keyspace.discard(image.counted_bytes(change.version.0), image);
     }
     dead_letters::send_held(change)
 }
@@ -59,7 +59,7 @@ fn detach(change: &mut Change<'_>, id: u64, kept: &[(Slot, Slot)]) -> BlobResult
     };
     // The memory limit moves with the keys, so that each shard keeps its free memory until the limits are set again.
     change.bounds.bytes_max =
-        change.bounds.bytes_max.map(|max| max.saturating_sub(image.memory_bytes() as u64));
+        change.bounds.bytes_max.map(|max| max.saturating_sub(image.counted_bytes(change.version.0) as u64));
     change.migration.image = Some(Arc::new(image));
     Ok(())
 }
@@ -94,8 +94,8 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
     }
     change.cross_shard.move_balance ^= head.move_balance;
     change.bounds.bytes_max =
-        change.bounds.bytes_max.map(|max| max.saturating_add(image.memory_bytes() as u64));
-    change.keyspace.discard(image.memory_bytes(), image);
+        change.bounds.bytes_max.map(|max| max.saturating_add(image.counted_bytes(change.version.0) as u64));
+    change.keyspace.discard(image.counted_bytes(change.version.0), image);
     Ok(())
 }
 

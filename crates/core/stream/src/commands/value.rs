@@ -85,7 +85,7 @@ fn change_collection(
 }
 
 pub(super) fn steps(view: &View<'_>, ValueCommand { key, write }: &ValueCommand) -> u64 {
-    /// Unpacking a small collection and packing it again.
+    /// Searching and copying a packed collection.
     const FIXED_STEPS: usize = 4;
     let missing = Value::empty(write.value_type());
     let visited = view.value(key).unwrap_or(&missing).visited(write.properties().extent);

@@ -7,12 +7,13 @@ use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::keyspace::object::ObjectRef;
 use crate::sizes;
-use crate::value::member::shared;
 
 #[derive(Clone, Copy)]
 pub struct KeyView<'a> {
     pub key: &'a StreamKey,
     pub(crate) object: ObjectRef<'a>,
+    /// The cluster's.
+    pub(crate) version: u32,
 }
 
 /// A string, or a member of a collection.
@@ -37,7 +38,7 @@ impl KeyView<'_> {
 
     /// As MEMORY USAGE counts them.
     pub fn bytes(self) -> u64 {
-        (self.key.name().len() + sizes::KEY + self.object.memory_bytes()) as u64
+        (self.key.name().len() + sizes::KEY + self.object.counted_bytes(self.version)) as u64
     }
 
     /// Entries, members, or the bytes of a string.
@@ -55,13 +56,13 @@ impl KeyView<'_> {
     pub fn members_from(self, position: usize) -> impl Iterator<Item = MemberView> {
         self.object.value().into_iter().flat_map(move |value| {
             value.members_from(position).map(|member| {
-                let name = shared(&member.name);
+                let name = member.name.to_bytes();
                 match value.value_type() {
                     ValueType::String | ValueType::Set | ValueType::List => {
                         MemberView { field: None, value: name, score: None }
                     }
                     ValueType::Hash => {
-                        MemberView { field: Some(name), value: shared(&member.value), score: None }
+                        MemberView { field: Some(name), value: member.value.to_bytes(), score: None }
                     }
                     ValueType::SortedSet => {
                         MemberView { field: None, value: name, score: Some(f64::from_bits(member.number)) }

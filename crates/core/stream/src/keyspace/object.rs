@@ -1,8 +1,11 @@
 //! What a key holds: a stream or a value. Commands for keys of any type work on objects, and so do moves and backups.
 
+use std::borrow::Cow;
+
 use rivermark_commands::outcome::{KeyType, Rejection};
 use rivermark_types::{GroupName, StreamKey, UnixMillis};
 
+use super::value_key::ValueKey;
 use crate::stream::Stream;
 use crate::value::Value;
 
@@ -100,6 +103,11 @@ impl<'a> ObjectRef<'a> {
         }
     }
 
+    /// See [`Value::counted_bytes`].
+    pub fn counted_bytes(self, version: u32) -> usize {
+        self.value().map_or_else(|| self.memory_bytes(), |value| value.counted_bytes(version))
+    }
+
     pub fn to_object(self) -> Object {
         match self {
             Self::Stream(stream) => stream.clone().into(),
@@ -136,15 +144,15 @@ pub(crate) fn wrong_type<'a, 'k>(
 /// Merges streams and values, which are both in key order.
 pub(crate) fn in_key_order<'a>(
     streams: impl Iterator<Item = (&'a StreamKey, &'a Stream)>,
-    values: impl Iterator<Item = &'a (StreamKey, Value)>,
-) -> impl Iterator<Item = (&'a StreamKey, ObjectRef<'a>)> {
+    values: impl Iterator<Item = &'a (ValueKey, Value)>,
+) -> impl Iterator<Item = (Cow<'a, StreamKey>, ObjectRef<'a>)> {
     let mut streams = streams.peekable();
     let mut values = values.peekable();
     std::iter::from_fn(move || {
         let next_stream = streams.peek().map(|(key, _)| *key);
-        match values.next_if(|(key, _)| next_stream.is_none_or(|next| key < next)) {
-            Some((key, value)) => Some((key, ObjectRef::Value(value))),
-            None => streams.next().map(|(key, stream)| (key, ObjectRef::Stream(stream))),
+        match values.next_if(|(key, _)| next_stream.is_none_or(|next| key.compare(next).is_lt())) {
+            Some((key, value)) => Some((Cow::Owned(key.to_key()), ObjectRef::Value(value))),
+            None => streams.next().map(|(key, stream)| (Cow::Borrowed(key), ObjectRef::Stream(stream))),
         }
     })
 }

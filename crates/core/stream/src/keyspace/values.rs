@@ -1,8 +1,9 @@
 //! The values of a keyspace. They are apart from its streams, so that a million of them slow no command on a stream.
 
 use rivermark_commands::value::ValueType;
-use rivermark_types::StreamKey;
+use rivermark_types::{Slot, StreamKey, versions};
 
+use super::value_key::ValueKey;
 use crate::chunk_map::ChunkMap;
 use crate::sizes;
 use crate::value::Value;
@@ -18,12 +19,34 @@ pub struct ValueTotals {
     pub bytes: u64,
 }
 
+/// The sizes of some values, with their keys. Both accounted sizes are kept, so that the cluster's version can be raised without
+/// visiting any value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Sums {
+    keys: usize,
+    memory_bytes: usize,
+    counted_bytes: usize,
+    record_bytes: usize,
+}
+
+impl Sums {
+    fn counted_bytes(&self, version: u32) -> usize {
+        if version >= versions::SMALLER_VALUES { self.counted_bytes } else { self.memory_bytes }
+    }
+
+    fn combine(&mut self, other: Self, operation: fn(usize, usize) -> usize) {
+        self.keys = operation(self.keys, other.keys);
+        self.memory_bytes = operation(self.memory_bytes, other.memory_bytes);
+        self.counted_bytes = operation(self.counted_bytes, other.counted_bytes);
+        self.record_bytes = operation(self.record_bytes, other.record_bytes);
+    }
+}
+
 /// Invariant: all other fields agree with `by_key`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Values {
-    by_key: ChunkMap<StreamKey, Value>,
-    totals: [ValueTotals; ValueType::ALL.len()],
-    bytes: usize,
+    by_key: ChunkMap<ValueKey, Value>,
+    sums: [Sums; ValueType::ALL.len()],
     /// The keys whose values keep dead letters waiting.
     with_dead_letters: ChunkMap<StreamKey, ()>,
     /// See [`Value::has_stale_names`].
@@ -32,20 +55,44 @@ pub(crate) struct Values {
 
 impl Values {
     /// A clone of this map shares all values, which is how a snapshot takes them.
-    pub fn by_key(&self) -> &ChunkMap<StreamKey, Value> {
+    pub fn by_key(&self) -> &ChunkMap<ValueKey, Value> {
         &self.by_key
     }
 
-    pub fn memory_bytes(&self) -> usize {
-        self.bytes
+    #[inline]
+    pub fn get(&self, key: &StreamKey) -> Option<&Value> {
+        self.by_key.get_by(|own| own.compare(key))
     }
 
-    pub fn totals(&self) -> impl Iterator<Item = (ValueType, ValueTotals)> {
-        ValueType::ALL.into_iter().zip(self.totals)
+    /// In key order.
+    pub fn range_from(&self, from: &StreamKey) -> impl Iterator<Item = &(ValueKey, Value)> + use<'_> {
+        let first = self.by_key.search_by(|own| own.compare(from)).unwrap_or_else(|position| position);
+        self.by_key.at(first..self.by_key.len())
+    }
+
+    /// See [`Value::memory_bytes`].
+    pub fn memory_bytes(&self) -> usize {
+        self.sums.iter().map(|sums| sums.memory_bytes).sum()
+    }
+
+    /// See [`Value::counted_bytes`].
+    pub fn counted_bytes(&self, version: u32) -> usize {
+        self.sums.iter().map(|sums| sums.counted_bytes(version)).sum()
+    }
+
+    /// See [`Value::record_bytes`].
+    pub fn record_bytes(&self) -> usize {
+        self.sums.iter().map(|sums| sums.record_bytes).sum()
+    }
+
+    pub fn totals(&self, version: u32) -> impl Iterator<Item = (ValueType, ValueTotals)> {
+        let totals =
+            |sums: Sums| ValueTotals { keys: sums.keys as u64, bytes: sums.counted_bytes(version) as u64 };
+        ValueType::ALL.into_iter().zip(self.sums.map(totals))
     }
 
     pub fn with_dead_letters(&self) -> impl Iterator<Item = (&StreamKey, &Value)> {
-        self.with_dead_letters.iter().filter_map(|(key, ())| Some((key, self.by_key.get(key)?)))
+        self.with_dead_letters.iter().filter_map(|(key, ())| Some((key, self.get(key)?)))
     }
 
     pub(super) fn has_dead_letters(&self, key: &StreamKey) -> bool {
@@ -58,46 +105,44 @@ impl Values {
 
     /// The value of a key, if it has stale names.
     pub(super) fn unswept(&self, key: &StreamKey) -> Option<&Value> {
-        self.with_stale_names.get(key).and_then(|()| self.by_key.get(key))
+        self.with_stale_names.get(key).and_then(|()| self.get(key))
     }
 
     pub(super) fn sweep(&mut self) {
         if let Some((key, ())) = self.with_stale_names.first().cloned() {
-            self.change(&key, |_, value| value.sweep_stale_names(SWEPT_PER_BATCH));
+            self.change(&key, |value| value.sweep_stale_names(SWEPT_PER_BATCH));
         }
     }
 
     /// The key must be new.
-    pub(super) fn insert(&mut self, key: StreamKey, value: Value) {
-        debug_assert!(self.by_key.get(&key).is_none());
-        self.count(&key, Share::of(&key, &value));
-        self.by_key.insert(key, value);
+    pub(super) fn insert(&mut self, key: &StreamKey, value: Value) {
+        let position = self.by_key.search_by(|own| own.compare(key)).expect_err("the key is new");
+        self.count(key, Share::of(key, &value));
+        self.by_key.insert_at(position, (ValueKey::of(key), value));
     }
 
     pub(super) fn remove(&mut self, key: &StreamKey) -> Option<Value> {
-        let value = self.by_key.remove(key)?;
+        let position = self.by_key.search_by(|own| own.compare(key)).ok()?;
+        let (_, value) = self.by_key.remove_at(position);
         self.discount(key, Share::of(key, &value));
         Some(value)
     }
 
-    pub(super) fn change<T>(
-        &mut self,
-        key: &StreamKey,
-        change: impl FnOnce(&StreamKey, &mut Value) -> T,
-    ) -> Option<T> {
-        let (stored_key, value) = self.by_key.get_key_value_mut(key)?;
+    pub(super) fn change<T>(&mut self, key: &StreamKey, change: impl FnOnce(&mut Value) -> T) -> Option<T> {
+        let (_, value) = self.by_key.get_mut_by(|own| own.compare(key))?;
         let before = Share::of(key, value);
-        let result = change(stored_key, value);
+        let result = change(value);
         let after = Share::of(key, value);
         self.discount(key, before);
         self.count(key, after);
         Some(result)
     }
 
-    pub(super) fn extract(&mut self, predicate: impl Fn(&StreamKey) -> bool) -> Self {
-        let by_key = self.by_key.extract(predicate);
+    pub(super) fn extract(&mut self, leaves: impl Fn(Slot) -> bool) -> Self {
+        let by_key = self.by_key.extract(|key| leaves(key.position().slot()));
         let mut extracted = Self::default();
         for (key, value) in by_key.iter() {
+            let key = &key.to_key();
             self.discount(key, Share::of(key, value));
             extracted.count(key, Share::of(key, value));
         }
@@ -107,6 +152,7 @@ impl Values {
     /// The keys of `other` must be new.
     pub(super) fn merge(&mut self, other: &Self) {
         for (key, value) in other.by_key.iter() {
+            let key = &key.to_key();
             self.count(key, Share::of(key, value));
         }
         self.by_key.merge(&other.by_key);
@@ -117,15 +163,13 @@ impl Values {
         let mut counted = Self::default();
         counted.merge(self);
         self.by_key.is_valid()
-            && (counted.totals, counted.bytes) == (self.totals, self.bytes)
+            && counted.sums == self.sums
             && counted.with_dead_letters.iter().eq(self.with_dead_letters.iter())
             && counted.with_stale_names.iter().eq(self.with_stale_names.iter())
     }
 
     fn count(&mut self, key: &StreamKey, share: Share) {
-        let totals = &mut self.totals[share.kind as usize];
-        *totals = ValueTotals { keys: totals.keys + 1, bytes: totals.bytes + share.bytes as u64 };
-        self.bytes += share.bytes;
+        self.sums[share.kind as usize].combine(share.sums, |sum, more| sum + more);
         if share.has_dead_letters {
             self.with_dead_letters.insert(key.detached(), ());
         }
@@ -135,9 +179,7 @@ impl Values {
     }
 
     fn discount(&mut self, key: &StreamKey, share: Share) {
-        let totals = &mut self.totals[share.kind as usize];
-        *totals = ValueTotals { keys: totals.keys - 1, bytes: totals.bytes - share.bytes as u64 };
-        self.bytes -= share.bytes;
+        self.sums[share.kind as usize].combine(share.sums, |sum, less| sum - less);
         if share.has_dead_letters {
             self.with_dead_letters.remove(key);
         }
@@ -151,7 +193,7 @@ impl Values {
 #[derive(Clone, Copy)]
 struct Share {
     kind: ValueType,
-    bytes: usize,
+    sums: Sums,
     has_dead_letters: bool,
     has_stale_names: bool,
 }
@@ -160,7 +202,12 @@ impl Share {
     fn of(key: &StreamKey, value: &Value) -> Self {
         Self {
             kind: value.value_type(),
-            bytes: sizes::KEY + key.name().len() + value.memory_bytes(),
+            sums: Sums {
+                keys: 1,
+                memory_bytes: sizes::KEY + key.name().len() + value.memory_bytes(),
+                counted_bytes: sizes::KEY + key.name().len() + value.counted_bytes(versions::SMALLER_VALUES),
+                record_bytes: key.name().len() + value.record_bytes(),
+            },
             has_dead_letters: value.dead_letter_count() > 0,
             has_stale_names: value.has_stale_names(),
         }

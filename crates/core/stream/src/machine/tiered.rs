@@ -84,11 +84,18 @@ impl Tiered for Machine {
         let has_history = self.version.has_history();
         usage += self.cross_shard.inbox.streams().map(|(_, stream)| Usage::of(stream)).sum();
         usage += self.migration.detached_keys().map(Keyspace::usage).unwrap_or_default();
+        let keyspaces = [&self.keyspace].into_iter().chain(self.migration.detached_keys());
         Footprint {
             stored: self.memory_bytes() as u64,
             fresh: if has_history { usage.fresh_bytes } else { 0 },
             cold: usage.cold_bytes,
             garbage: self.keyspace.garbage(),
+            value_records: keyspaces.map(|keys| keys.values().record_bytes() as u64).sum(),
+            stream_state: (usage.bytes as u64).saturating_sub(if has_history {
+                usage.fresh_bytes + usage.cold_bytes
+            } else {
+                0
+            }),
             has_history,
         }
     }

@@ -1,6 +1,7 @@
 //! A stream or a value is sent as its snapshot records, split into pieces. So its size is not limited by that of a log entry, and
 //! neither shard stalls for long.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -50,7 +51,7 @@ impl StreamPieces {
 
     fn fill_from_value(&mut self, key: &StreamKey, value: &Value) {
         if matches!(self.stage, Stage::Head) {
-            self.chunker.push(&Record::Value(key, value));
+            self.chunker.push(&Record::Value(Cow::Borrowed(key), value));
             self.stage = Stage::MembersFrom(0);
         }
         let Stage::MembersFrom(position) = &mut self.stage else { return };

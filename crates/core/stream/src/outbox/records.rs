@@ -2,6 +2,7 @@
 //!
 //! The record of a leaving or arriving stream is followed by the records of that stream.
 
+use std::borrow::Cow;
 use std::iter::once;
 use std::sync::Arc;
 
@@ -73,7 +74,7 @@ pub(crate) fn cross_shard_records(
             }
             OutboxMessage::Stream(leaving) => (
                 Record::of(tag::LEAVING, &(id, leaving.moved.clone())),
-                Some(snapshot_records(&leaving.moved.to, leaving.object.view(), version)),
+                Some(snapshot_records(Cow::Borrowed(&leaving.moved.to), leaving.object.view(), version)),
             ),
         };
         once(head).chain(stream.into_iter().flatten())
@@ -84,7 +85,7 @@ pub(crate) fn cross_shard_records(
         let stream = arriving
             .object
             .iter()
-            .flat_map(move |(key, object)| snapshot_records(key, object.view(), version));
+            .flat_map(move |(key, object)| snapshot_records(Cow::Borrowed(key), object.view(), version));
         once(Record::of(tag::ARRIVING, &head)).chain(stream)
     });
     let receipts = receipts.iter().map(|(id, receipt)| Record::of(tag::RECEIPT, &(*id, receipt.clone())));

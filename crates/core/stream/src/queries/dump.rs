@@ -16,8 +16,7 @@ use crate::view::{QuerySource, View};
 pub(super) fn answer(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {
     let Some(object) = view.object(key) else { return Ok(Outcome::Nil) };
     // Sessions store the outcome of a transaction, so it must be the same on replicas of earlier releases.
-    let is_legacy =
-        matches!(view.source, QuerySource::Transaction { version } if version < versions::ACCOUNTS);
+    let is_legacy = view.source == QuerySource::Transaction && view.version < versions::ACCOUNTS;
     Ok(match dump(object, RESTORE_PAYLOAD_BYTES_MAX, !is_legacy, view.blobs)? {
         Some(payload) => Outcome::Bytes(Bytes::from(payload)),
         None => Outcome::Rejected(Rejection::DumpTooLarge),

@@ -40,7 +40,7 @@ pub(super) fn keys(view: &View<'_>, query: &Keys) -> Outcome {
             && object.is_alive_at(view.now)
             && glob_matches(&query.pattern, key.name())
     });
-    Outcome::Keys(found.map(|(key, _)| key.clone()).collect())
+    Outcome::Keys(found.map(|(key, _)| key.into_owned()).collect())
 }
 
 /// SCAN. Keys may share a position, so a page ends only where the position changes. The next page then starts
@@ -119,9 +119,9 @@ pub(super) fn property(view: &View<'_>, query: &KeyProperty) -> Outcome {
             let key_bytes = query.key.name().len() + sizes::KEY;
             let index_bytes = match view.source {
                 QuerySource::Client => object.stream().map_or(0, |stream| stream.entries.index_bytes()),
-                QuerySource::Transaction { .. } => 0,
+                QuerySource::Transaction => 0,
             };
-            integer((key_bytes + object.memory_bytes() + index_bytes) as u64)
+            integer((key_bytes + object.counted_bytes(view.version) + index_bytes) as u64)
         }
     }
 }

@@ -91,11 +91,14 @@ pub(super) fn estimate(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -
         }
         _ => {}
     }
-    let of_large =
-        value.as_large().map(|it| value.visited(extent) * (sizes::MEMBER + it.text_bytes() / it.length()));
+    let bytes = if value.is_tiny() {
+        value.memory_bytes()
+    } else {
+        value.visited(extent) * (sizes::MEMBER + value.text_bytes() / value.length())
+    };
     let pattern = if let Extent::Page(page) = extent { page.pattern.as_deref() } else { None };
     let copies = 1 + pattern.map_or(0, <[u8]>::len) / PATTERN_BYTES_PER_COPY;
-    of_large.unwrap_or_else(|| value.memory_bytes()) * copies
+    bytes * copies
 }
 
 pub(super) fn estimate_strings(view: &View<'_>, keys: &[StreamKey]) -> usize {

@@ -17,8 +17,7 @@ pub(super) fn answer(view: &View<'_>, query: &XRangeByScore) -> BlobResult<Outco
         return Ok(Outcome::NilArray);
     }
     // Sessions store the outcome of a transaction, so it must be the same on replicas of earlier releases.
-    let is_strict =
-        matches!(view.source, QuerySource::Transaction { version } if version < versions::PRINTED_TIMES);
+    let is_strict = view.source == QuerySource::Transaction && view.version < versions::PRINTED_TIMES;
     let read = ScoreRead {
         field: &query.field,
         scores: query.start..=query.end,

@@ -3,6 +3,7 @@
 //! The bytes are a header, its records as in a snapshot, and a hash of everything before it. They do
 //! not include its name, version, identity or deadline, which belong to the key that it is restored to.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -48,7 +49,7 @@ pub(crate) fn dump(
     }
     let records: Box<dyn Iterator<Item = _>> = match &bare {
         Object::Stream(stream) => Box::new(whole_records(&key, stream, blobs)),
-        Object::Value(value) => Box::new(value_records(&key, value).map(Ok)),
+        Object::Value(value) => Box::new(value_records(Cow::Borrowed(&key), value).map(Ok)),
     };
     let mut out = HEAD.to_vec();
     let mut encoded = Vec::new();

@@ -1,5 +1,6 @@
 //! A machine's state at one moment, and its records in order.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use rivermark_commands::Tiered;
@@ -14,6 +15,7 @@ use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
 use crate::keyspace::object::{ObjectRef, in_key_order};
+use crate::keyspace::value_key::ValueKey;
 use crate::keyspace::{RemovedKeys, TermTimes};
 use crate::machine::Machine;
 use crate::migration::MigrationState;
@@ -32,7 +34,7 @@ use crate::version::Version;
 pub struct Snapshot {
     start: Start,
     pub(crate) streams: ChunkMap<StreamKey, Arc<Stream>>,
-    values: ChunkMap<StreamKey, Value>,
+    values: ChunkMap<ValueKey, Value>,
     sessions: Sessions,
     cross_shard: CrossShardState,
     queues: QueueState,
@@ -110,7 +112,7 @@ impl Snapshot {
     }
 
     /// In key order.
-    pub(crate) fn objects(&self) -> impl Iterator<Item = (&StreamKey, ObjectRef<'_>)> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = (Cow<'_, StreamKey>, ObjectRef<'_>)> {
         in_key_order(self.streams.iter().map(|(key, stream)| (key, &**stream)), self.values.iter())
     }
 

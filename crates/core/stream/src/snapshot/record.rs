@@ -6,6 +6,7 @@
 
 pub(crate) mod tag;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,7 +29,7 @@ use crate::stream::pending::{Owner, PendingRecord};
 use crate::stream::row::Row;
 use crate::stream::section::Summary;
 use crate::value::Value;
-use crate::value::member::Member;
+use crate::value::member::MemberRef;
 
 /// The version of the records and of their order.
 pub(crate) const VERSION: u8 = 1;
@@ -54,8 +55,8 @@ pub(crate) enum Record<'a> {
     Pending(EntryId, ConsumerId, &'a PendingRecord),
     /// A pending entry without a consumer. These records are in the order of claiming.
     Unowned(EntryId, &'a PendingRecord),
-    Value(&'a StreamKey, &'a Value),
-    Member(Member),
+    Value(Cow<'a, StreamKey>, &'a Value),
+    Member(MemberRef<'a>),
     Session(SessionId, &'a Session),
     Outcome(&'a Outcome),
     /// A tag and contents that are encoded already.
@@ -258,10 +259,13 @@ impl Record<'_> {
                 );
             }
             Self::Value(key, value) => {
-                put(out, tag::VALUE, *key);
+                put(out, tag::VALUE, &**key);
                 (value.value_type(), (value.version, value.deadline())).encode(out);
             }
-            Self::Member(member) => put(out, tag::MEMBER, member),
+            Self::Member(member) => {
+                out.push(tag::MEMBER);
+                member.encode(out);
+            }
             Self::Outcome(outcome) => put(out, tag::OUTCOME, *outcome),
             Self::Encoded(encoded) => out.extend_from_slice(encoded),
             Self::End(end) => put(out, tag::END, *end),

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use rivermark_commands::Tiered;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::outcome::Outcome;
-use rivermark_types::{BlobId, SessionId, UnixMillis};
+use rivermark_types::{BlobId, EntryId, Roots, SessionId, UnixMillis};
 
 use super::error::RestoreError;
 use super::object_restore::ObjectRestore;
@@ -21,6 +22,8 @@ use crate::queues::QueueState;
 use crate::session::{Session, Sessions};
 use crate::snapshot::record::frame;
 use crate::stream::blob::BlobContext;
+use crate::stream::row::Row;
+use crate::stream::section::Summary;
 use crate::version::Version;
 
 /// Builds a machine from a snapshot's chunks, in order.
@@ -47,11 +50,28 @@ pub struct SnapshotRestore {
     records: u64,
     digest: Digest,
     ended: bool,
+    /// If set, the keys of the shard and of its slot image are skipped, and their roots are collected here.
+    skipped: Option<Roots>,
+    is_skipping: bool,
 }
 
 impl SnapshotRestore {
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// For [`Self::finish_roots`].
+    pub(crate) fn without_keys() -> Self {
+        Self { skipped: Some(Roots::default()), ..Self::default() }
+    }
+
+    /// The roots of the machine that a full restore would give.
+    pub(crate) fn finish_roots(mut self) -> Result<Roots, RestoreError> {
+        let Roots { mut tails, mut sections, .. } = self.skipped.take().unwrap_or_default();
+        let mut rest = self.finish()?.roots();
+        tails.append(&mut rest.tails);
+        sections.append(&mut rest.sections);
+        Ok(Roots { tails, sections, ..rest })
     }
 
     /// Takes the next chunk. Chunks may have been split differently, but must be in order.
@@ -131,6 +151,9 @@ impl SnapshotRestore {
         }
         self.digest.update(record);
         self.records += 1;
+        if self.skip(kind, &mut reader)? {
+            return Ok(());
+        }
         match kind {
             tag::START => self.take_start(&mut reader)?,
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
@@ -176,20 +199,35 @@ impl SnapshotRestore {
                 self.take_outcome(outcome)?;
                 return Ok(reader.finish()?);
             }
-            tag::SEQUENCES..=tag::RECEIPT
-            | tag::PENDING_MOVE..=tag::WATERMARKS
-            | tag::HELD_DEAD_LETTER
-            | tag::OUTBOX_BARRIER => {
+            _ if is_cross_shard(kind) => {
                 self.close_object()?;
                 return self.cross_shard.take(record);
             }
-            tag::MIGRATION..=tag::IMAGE_DEAD_LETTER | tag::IMAGE_REMOVED_KEYS => {
+            _ if is_of_migration(kind) => {
                 self.close_object()?;
                 return self.migration.take(record);
             }
             tag => self.take_of_object(tag, &mut reader)?,
         }
         Ok(reader.finish()?)
+    }
+
+    /// Returns whether the record belongs to a key that is skipped.
+    fn skip(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<bool, RestoreError> {
+        let Some(roots) = &mut self.skipped else { return Ok(false) };
+        match kind {
+            tag::STREAM | tag::VALUE => self.is_skipping = !self.cross_shard.expects_stream(),
+            tag::SECTION if self.is_skipping => {
+                EntryId::decode(reader)?;
+                roots.sections.push(Summary::decode(reader)?.reference());
+            }
+            tag::TAIL if self.is_skipping => roots.tails.push(Row::decode(reader)?.block.reference()),
+            _ if kind == tag::SESSION || is_cross_shard(kind) || is_of_migration(kind) => {
+                self.is_skipping = false
+            }
+            _ => {}
+        }
+        Ok(self.is_skipping)
     }
 
     fn take_of_object(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
@@ -293,4 +331,12 @@ impl SnapshotRestore {
         }
         Ok(())
     }
+}
+
+fn is_cross_shard(kind: u8) -> bool {
+    matches!(kind, tag::SEQUENCES..=tag::RECEIPT | tag::PENDING_MOVE..=tag::WATERMARKS | tag::HELD_DEAD_LETTER | tag::OUTBOX_BARRIER)
+}
+
+fn is_of_migration(kind: u8) -> bool {
+    matches!(kind, tag::MIGRATION..=tag::IMAGE_DEAD_LETTER | tag::IMAGE_REMOVED_KEYS)
 }

@@ -1,5 +1,7 @@
 //! The records of one stream, in order.
 
+use std::borrow::Cow;
+
 use rivermark_commands::{BlobResult, Blobs, NoBlobs};
 use rivermark_types::StreamKey;
 
@@ -22,13 +24,14 @@ pub(crate) fn whole_records<'a>(
 
 /// The records of a key in a snapshot. With history, those of a stream only refer to its entries.
 pub(crate) fn snapshot_records<'a>(
-    key: &'a StreamKey,
+    key: Cow<'a, StreamKey>,
     object: ObjectRef<'a>,
     version: Version,
 ) -> Box<dyn Iterator<Item = Record<'a>> + 'a> {
-    let stream = match object {
-        ObjectRef::Stream(stream) => stream,
-        ObjectRef::Value(value) => return Box::new(value_records(key, value)),
+    let (key, stream) = match (key, object) {
+        (key, ObjectRef::Value(value)) => return Box::new(value_records(key, value)),
+        (Cow::Borrowed(key), ObjectRef::Stream(stream)) => (key, stream),
+        (Cow::Owned(_), ObjectRef::Stream(_)) => unreachable!("the key of a stream is stored as it is"),
     };
     let suspended_since = stream.policy.as_ref().and_then(|state| state.suspended_since);
     let suspension = suspended_since.map(|since| Record::of(tag::SUSPENDED, &since));

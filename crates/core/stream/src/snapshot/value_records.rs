@@ -1,5 +1,7 @@
 //! The records of one value, and the value of its records. Each member has a record, so that any of them fits into a command.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use rivermark_commands::Fields;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
@@ -11,10 +13,13 @@ use super::record::{Record, tag};
 use crate::value::Value;
 use crate::value::member::Member;
 
-/// How many members are added at once, so that a small collection is packed only once.
+/// How many members are added at once.
 const MEMBERS_AT_ONCE: usize = 256;
 
-pub(crate) fn value_records<'a>(key: &'a StreamKey, value: &'a Value) -> impl Iterator<Item = Record<'a>> {
+pub(crate) fn value_records<'a>(
+    key: Cow<'a, StreamKey>,
+    value: &'a Value,
+) -> impl Iterator<Item = Record<'a>> {
     std::iter::once(Record::Value(key, value)).chain(contents_from(value, 0))
 }
 

@@ -6,7 +6,8 @@ use rivermark_commands::value::{ValueOutcome, ValueType};
 use rivermark_commands::{Outcome, Rejection};
 
 use super::list::List;
-use super::member::Member;
+use super::member::{Item, Member, MemberRef};
+use super::packed::Packed;
 use super::reply::{Written, array, bulk_or_nil, pairs};
 use super::sorted_set::SortedSet;
 use super::table::Table;
@@ -21,16 +22,22 @@ pub(crate) enum Collection {
     List(List),
 }
 
+impl From<Packed> for Collection {
+    fn from(packed: Packed) -> Self {
+        match packed.value_type() {
+            ValueType::Hash => Self::Hash(Table::Packed(packed)),
+            ValueType::Set => Self::Set(Table::Packed(packed)),
+            ValueType::SortedSet => Self::SortedSet(SortedSet::Packed(packed)),
+            ValueType::List => Self::List(List::Packed(packed)),
+            ValueType::String => unreachable!("a string is not packed"),
+        }
+    }
+}
+
 impl Collection {
     /// `None` for a string.
     pub fn new(kind: ValueType) -> Option<Self> {
-        match kind {
-            ValueType::String => None,
-            ValueType::Hash => Some(Self::Hash(Table::default())),
-            ValueType::Set => Some(Self::Set(Table::default())),
-            ValueType::SortedSet => Some(Self::SortedSet(SortedSet::default())),
-            ValueType::List => Some(Self::List(List::default())),
-        }
+        (kind != ValueType::String).then(|| Self::from(Packed::new(kind)))
     }
 
     pub fn value_type(&self) -> ValueType {
@@ -53,13 +60,25 @@ impl Collection {
     /// The size of all names and values.
     pub fn text_bytes(&self) -> usize {
         match self {
-            Self::Hash(table) | Self::Set(table) => table.text_bytes,
-            Self::SortedSet(set) => set.text_bytes,
-            Self::List(list) => list.text_bytes,
+            Self::Hash(table) | Self::Set(table) => table.text_bytes(),
+            Self::SortedSet(set) => set.text_bytes(),
+            Self::List(list) => list.text_bytes(),
         }
     }
 
-    pub fn members_from(&self, position: usize) -> Box<dyn Iterator<Item = Member> + Send + '_> {
+    /// # Errors
+    /// The collection is not packed, and is returned.
+    pub(super) fn into_packed(self) -> Result<Packed, Self> {
+        match self {
+            Self::Hash(Table::Packed(packed))
+            | Self::Set(Table::Packed(packed))
+            | Self::SortedSet(SortedSet::Packed(packed))
+            | Self::List(List::Packed(packed)) => Ok(packed),
+            tree => Err(tree),
+        }
+    }
+
+    pub fn members_from(&self, position: usize) -> Box<dyn Iterator<Item = MemberRef<'_>> + Send + '_> {
         match self {
             Self::Hash(table) | Self::Set(table) => Box::new(table.members_from(position)),
             Self::SortedSet(set) => Box::new(set.members_from(position)),
@@ -68,13 +87,13 @@ impl Collection {
     }
 
     /// Adds the member of a record. Returns false if it cannot follow those before it.
-    pub fn push(&mut self, member: Member) -> bool {
+    pub fn push(&mut self, member: &Member) -> bool {
         match self {
             Self::Hash(table) => table.push(member),
             Self::Set(table) => member.value.is_empty() && table.push(member),
             Self::SortedSet(set) => set.push(member),
             Self::List(list) => {
-                list.push_back(member.name);
+                list.push_back(Item::Shared(&member.name));
                 true
             }
         }
@@ -112,14 +131,14 @@ impl Collection {
         let positions = choose(self.length(), count.map_or(1, i64::unsigned_abs), seed);
         if count.is_none() {
             let member = positions.first().and_then(|position| self.members_from(*position).next());
-            return Some(Ok(bulk_or_nil(member.as_ref().map(|it| &it.name))));
+            return Some(Ok(bulk_or_nil(member.map(|it| it.name))));
         }
         match self {
             Self::Hash(table) if with_values => Some(
                 pairs(positions.iter().map(|it| table.nth(*it))).map(|all| ValueOutcome::Pairs(all).into()),
             ),
             Self::Hash(table) | Self::Set(table) => {
-                Some(array(positions.iter().map(|it| Some(&table.nth(*it).0))))
+                Some(array(positions.iter().map(|it| Some(table.nth(*it).name))))
             }
             Self::SortedSet(set) => Some(set.at_ranks(&positions, with_values)),
             Self::List(_) => None,

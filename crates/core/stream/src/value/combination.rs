@@ -59,7 +59,7 @@ pub(crate) fn combine<'a>(
         }
     };
     Ok(if combination.kind == ValueType::Set {
-        Collection::Set(Table::of_names(members.into_iter().map(|(name, _)| name)))
+        Collection::Set(Table::of_names(&members.into_iter().map(|(name, _)| name).collect::<Vec<_>>()))
     } else {
         let scored = |(name, score)| (Score::new(score).expect("NaN has become 0"), name);
         Collection::SortedSet(SortedSet::of(members.into_iter().map(scored).collect()))
@@ -71,7 +71,7 @@ impl Source<'_> {
         let has_scores = self.collection.value_type() == ValueType::SortedSet;
         self.collection.members_from(0).map(move |member| {
             let score = if has_scores { f64::from_bits(member.number) } else { 1.0 };
-            (member.name, zero_if_nan(score * self.weight))
+            (member.name.to_text(), zero_if_nan(score * self.weight))
         })
     }
 
@@ -79,7 +79,7 @@ impl Source<'_> {
     fn score(&self, name: &Text) -> Option<f64> {
         match &*self.collection {
             Collection::SortedSet(set) => Some(set.score(name)?.get() * self.weight),
-            Collection::Set(table) if table.contains(name) => Some(self.weight),
+            Collection::Set(table) if table.get(name).is_some() => Some(self.weight),
             _ => None,
         }
     }

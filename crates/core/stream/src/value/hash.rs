@@ -7,7 +7,7 @@ use rivermark_commands::value::{MemberScan, ValueOutcome};
 use rivermark_commands::{Outcome, Rejection, dispatch, operations};
 
 use super::float;
-use super::member::{incremented, text};
+use super::member::{Item, incremented};
 use super::reply::{Answer, Written, array, bulk_or_nil, counted, pairs, texts};
 use super::table::Table;
 
@@ -23,7 +23,7 @@ pub(super) fn read(table: &Table, read: &HashRead) -> Answer {
 fn set(table: &mut Table, pairs: &[(Bytes, Bytes)], &replies_ok: &bool) -> Written {
     let mut added = 0;
     for (field, value) in pairs {
-        if table.insert(field, text(value)) {
+        if table.insert(field, value) {
             added += 1;
         }
     }
@@ -34,7 +34,7 @@ fn set_if_missing(table: &mut Table, field: &Bytes, value: &Bytes) -> Written {
     if table.get(field).is_some() {
         return counted(0);
     }
-    table.insert(field, text(value));
+    table.insert(field, value);
     counted(1)
 }
 
@@ -43,15 +43,15 @@ fn delete(table: &mut Table, fields: &[Bytes]) -> Written {
 }
 
 fn increment(table: &mut Table, field: &Bytes, &by: &i64) -> Written {
-    let sum = incremented(table.get(field).map(AsRef::as_ref), by, Rejection::FieldNotAnInteger)?;
-    table.insert(field, sum.to_string().as_bytes().into());
+    let sum = incremented(table.get(field).as_deref(), by, Rejection::FieldNotAnInteger)?;
+    table.insert(field, sum.to_string().as_bytes());
     Ok((Outcome::Integer(sum), true))
 }
 
 fn increment_float(table: &mut Table, field: &Bytes, by: &[u8]) -> Written {
-    let sum = float::sum(table.get(field).map(AsRef::as_ref), by, Rejection::FieldNotAFloat)?;
-    table.insert(field, sum.clone());
-    Ok((bulk_or_nil(Some(&sum)), true))
+    let sum = float::sum(table.get(field).as_deref(), by, Rejection::FieldNotAFloat)?;
+    table.insert(field, &sum);
+    Ok((bulk_or_nil(Some(Item::Shared(&sum))), true))
 }
 
 fn get(table: &Table, field: &Bytes) -> Answer {
@@ -75,15 +75,15 @@ fn value_length(table: &Table, field: &Bytes) -> Answer {
 }
 
 fn all_fields(table: &Table) -> Answer {
-    array(table.iter().map(|(field, _)| Some(field)))
+    array(table.iter().map(|member| Some(member.name)))
 }
 
 fn all_values(table: &Table) -> Answer {
-    array(table.iter().map(|(_, value)| Some(value)))
+    array(table.iter().map(|member| Some(member.value)))
 }
 
 fn scan(table: &Table, scan: &MemberScan, with_values: &bool) -> Answer {
     let (cursor, page) = table.scan(scan);
-    let items = page.into_iter().flat_map(|(field, value)| [Some(field), with_values.then_some(value)]);
+    let items = page.into_iter().flat_map(|member| [Some(member.name), with_values.then_some(member.value)]);
     Ok(ValueOutcome::Page { cursor, items: texts(items.flatten())? }.into())
 }

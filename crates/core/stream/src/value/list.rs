@@ -3,24 +3,41 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use either::Either;
 use rivermark_commands::command::ListWrite;
 use rivermark_commands::query::{FindItem, ListRead};
 use rivermark_commands::value::{End, IndexRange};
 use rivermark_commands::{Outcome, Rejection, dispatch, operations};
 
-use super::member::{Member, Text, text};
+use super::member::{Item, MemberRef, Text};
+use super::packed::Packed;
 use super::reply::{Answer, Written, array, bulk_or_nil, counted};
 use crate::chunk_map::ChunkMap;
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct List {
-    items: ChunkMap<(), Text>,
-    pub(super) text_bytes: usize,
+#[derive(Clone, Debug)]
+pub(crate) enum List {
+    Packed(Packed),
+    Tree { items: ChunkMap<(), Text>, text_bytes: usize },
 }
 
 impl List {
+    pub(super) fn unpacked(packed: &Packed) -> Self {
+        let items = ChunkMap::from_sorted(packed.iter().map(|member| ((), member.name.to_text())));
+        Self::Tree { items, text_bytes: packed.text_bytes() }
+    }
+
     pub(super) fn length(&self) -> usize {
-        self.items.len()
+        match self {
+            Self::Packed(packed) => packed.length(),
+            Self::Tree { items, .. } => items.len(),
+        }
+    }
+
+    pub(super) fn text_bytes(&self) -> usize {
+        match self {
+            Self::Packed(packed) => packed.text_bytes(),
+            Self::Tree { text_bytes, .. } => *text_bytes,
+        }
     }
 
     pub(super) fn write(&mut self, write: &ListWrite) -> Written {
@@ -31,11 +48,11 @@ impl List {
         operations!(ListRead => dispatch!(read, self))
     }
 
-    pub(super) fn members_from(&self, position: usize) -> impl Iterator<Item = Member> {
-        self.at(position..self.length()).map(Member::of)
+    pub(super) fn members_from(&self, position: usize) -> impl Iterator<Item = MemberRef<'_>> {
+        self.at(position..self.length()).map(MemberRef::of)
     }
 
-    pub(super) fn push_back(&mut self, item: Text) {
+    pub(super) fn push_back(&mut self, item: Item<'_>) {
         self.insert(self.length(), item);
     }
 
@@ -66,12 +83,12 @@ impl List {
     }
 
     fn push_if_exists(&mut self, &end: &End, items: &[Bytes]) -> Written {
-        if self.items.is_empty() { counted(0) } else { self.push_all(end, items) }
+        if self.length() == 0 { counted(0) } else { self.push_all(end, items) }
     }
 
     fn push_all(&mut self, end: End, items: &[Bytes]) -> Written {
         for item in items {
-            self.insert(if end == End::Front { 0 } else { self.length() }, text(item));
+            self.insert(if end == End::Front { 0 } else { self.length() }, Item::Borrowed(item));
         }
         counted(self.length())
     }
@@ -80,7 +97,7 @@ impl List {
         let positions = end.positions(count.unwrap_or(1), self.length());
         let outcome = match count {
             None => bulk_or_nil(self.at(positions.clone()).next()),
-            Some(_) if self.items.is_empty() => Outcome::NilArray,
+            Some(_) if self.length() == 0 => Outcome::NilArray,
             Some(_) if end == End::Front => array(self.at(positions.clone()).map(Some))?,
             Some(_) => array(self.at(positions.clone()).rev().map(Some))?,
         };
@@ -89,21 +106,21 @@ impl List {
     }
 
     fn insert_beside(&mut self, &side: &End, pivot: &Bytes, item: &Bytes) -> Written {
-        if self.items.is_empty() {
+        if self.length() == 0 {
             return counted(0);
         }
         let Some(position) = self.matches(pivot, 0..self.length(), End::Front).next() else {
             return Ok((Outcome::Integer(-1), false));
         };
-        self.insert(if side == End::Front { position } else { position + 1 }, text(item));
+        self.insert(if side == End::Front { position } else { position + 1 }, Item::Borrowed(item));
         counted(self.length())
     }
 
     fn set(&mut self, &index: &i64, item: &Bytes) -> Written {
-        let missing = if self.items.is_empty() { Rejection::NoSuchKey } else { Rejection::IndexOutOfRange };
+        let missing = if self.length() == 0 { Rejection::NoSuchKey } else { Rejection::IndexOutOfRange };
         let position = self.position_of(index).next().ok_or(missing)?;
         self.remove(position..position + 1);
-        self.insert(position, text(item));
+        self.insert(position, Item::Borrowed(item));
         Ok((Outcome::Done, true))
     }
 
@@ -140,23 +157,45 @@ impl List {
         within: Range<usize>,
         from: End,
     ) -> Box<dyn Iterator<Item = usize> + 'a> {
-        let items = within.clone().zip(self.items.at(within));
-        let equal = items.filter(move |(_, ((), item))| item[..] == *wanted).map(|(position, _)| position);
+        let items = within.clone().zip(self.at(within));
+        let equal = items.filter(move |(_, item)| **item == *wanted).map(|(position, _)| position);
         if from == End::Front { Box::new(equal) } else { Box::new(equal.rev()) }
     }
 
-    fn at(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = &Text> {
-        self.items.at(positions).map(|((), item)| item)
+    fn at(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = Item<'_>> + ExactSizeIterator {
+        match self {
+            Self::Packed(packed) => Either::Left(packed.at(positions).map(|member| member.name)),
+            Self::Tree { items, .. } => {
+                Either::Right(items.at(positions).map(|((), item)| Item::Shared(item)))
+            }
+        }
     }
 
-    fn insert(&mut self, position: usize, item: Text) {
-        self.text_bytes += item.len();
-        self.items.insert_at(position, ((), item));
+    fn insert(&mut self, position: usize, item: Item<'_>) {
+        match self {
+            Self::Packed(packed) if packed.has_room_for(item.len()) => {
+                packed.splice(position..position, Some(MemberRef::of(item)));
+            }
+            Self::Packed(packed) => {
+                *self = Self::unpacked(packed);
+                self.insert(position, item);
+            }
+            Self::Tree { items, text_bytes } => {
+                *text_bytes += item.len();
+                items.insert_at(position, ((), item.to_text()));
+            }
+        }
     }
 
     fn remove(&mut self, positions: Range<usize>) {
-        self.text_bytes -= self.at(positions.clone()).map(|item| item.len()).sum::<usize>();
-        self.items.remove_range(positions);
+        match self {
+            Self::Packed(_) if positions.is_empty() => {}
+            Self::Packed(packed) => packed.splice(positions, None),
+            Self::Tree { items, text_bytes } => {
+                *text_bytes -= items.at(positions.clone()).map(|((), item)| item.len()).sum::<usize>();
+                items.remove_range(positions);
+            }
+        }
     }
 }
 

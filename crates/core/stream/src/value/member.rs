@@ -1,10 +1,15 @@
-//! A member of a value, in the one form that packed collections and records have for all types.
+//! A member of a value, in one form for all types.
+
+use std::ops::Deref;
 
 use bytes::Bytes;
 use rivermark_commands::Rejection;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
-use rivermark_commands::varint::put_varint;
+use rivermark_commands::varint::{put_varint, varint_len};
 use rivermark_types::parse_integer;
+
+/// No hash or set ever has this many additions. The limit keeps a forged payload from using up the numbers.
+pub(super) const NUMBERS_MAX: u64 = 1 << 62;
 
 /// Takes 8 bytes, and has no allocation if it is shorter than that. Clones share the memory.
 pub(crate) type Text = inline_array::InlineArray;
@@ -18,24 +23,91 @@ pub(crate) struct Member {
     pub value: Text,
 }
 
-impl Member {
-    /// A string, or an item of a list.
-    pub fn of(name: &Text) -> Self {
-        Self { number: 0, name: name.clone(), value: Text::default() }
-    }
+/// A name or a value within a collection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Item<'a> {
+    Shared(&'a Text),
+    /// A reply copies it, because it would otherwise keep a whole packed collection in memory.
+    Borrowed(&'a [u8]),
 }
 
-impl WireValue for Member {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.number.encode(out);
-        for text in [&self.name, &self.value] {
-            put_varint(out, text.len() as u64);
-            out.extend_from_slice(text);
+impl Item<'_> {
+    pub const EMPTY: Self = Self::Borrowed(&[]);
+
+    pub fn to_bytes(self) -> Bytes {
+        match self {
+            Self::Shared(text) => shared(text),
+            Self::Borrowed(bytes) => Bytes::copy_from_slice(bytes),
         }
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub fn to_text(self) -> Text {
+        match self {
+            Self::Shared(text) => text.clone(),
+            Self::Borrowed(bytes) => bytes.into(),
+        }
+    }
+}
+
+impl Deref for Item<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Shared(text) => text,
+            Self::Borrowed(bytes) => bytes,
+        }
+    }
+}
+
+impl PartialEq for Item<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+/// A [`Member`] within its collection.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct MemberRef<'a> {
+    pub number: u64,
+    pub name: Item<'a>,
+    pub value: Item<'a>,
+}
+
+impl<'a> MemberRef<'a> {
+    /// A string, or an item of a list.
+    pub fn of(name: Item<'a>) -> Self {
+        Self { number: 0, name, value: Item::EMPTY }
+    }
+
+    pub fn text_bytes(&self) -> usize {
+        self.name.len() + self.value.len()
+    }
+
+    /// The size of its encoding.
+    pub fn encoded_bytes(&self) -> usize {
+        let lengths = varint_len(self.name.len() as u64) + varint_len(self.value.len() as u64);
+        varint_len(self.number) + lengths + self.text_bytes()
+    }
+
+    /// As [`Member::decode`] reads it.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.number.encode(out);
+        for text in [self.name, self.value] {
+            put_varint(out, text.len() as u64);
+            out.extend_from_slice(&text);
+        }
+    }
+}
+
+impl Member {
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { number: u64::decode(reader)?, name: text(&reader.bytes()?), value: text(&reader.bytes()?) })
+    }
+
+    pub fn view(&self) -> MemberRef<'_> {
+        MemberRef { number: self.number, name: Item::Shared(&self.name), value: Item::Shared(&self.value) }
     }
 }
 

@@ -5,7 +5,7 @@ use rivermark_commands::value::ValueOutcome;
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::limits::RANGE_BYTES_MAX;
 
-use super::member::{Text, shared};
+use super::member::{Item, MemberRef};
 
 /// What an item of a reply takes besides its text.
 const ITEM_BYTES: usize = 16;
@@ -30,8 +30,8 @@ impl Default for ReplyBudget {
 }
 
 impl ReplyBudget {
-    pub fn take(&mut self, text: &Text) -> Result<Bytes, Rejection> {
-        self.take_bytes(shared(text))
+    pub fn take(&mut self, item: Item<'_>) -> Result<Bytes, Rejection> {
+        self.take_bytes(item.to_bytes())
     }
 
     pub fn take_bytes(&mut self, text: Bytes) -> Result<Bytes, Rejection> {
@@ -40,24 +40,24 @@ impl ReplyBudget {
     }
 }
 
-pub(crate) fn bulk_or_nil(text: Option<&Text>) -> Outcome {
-    text.map_or(Outcome::Nil, |text| Outcome::Bytes(shared(text)))
+pub(crate) fn bulk_or_nil(text: Option<Item<'_>>) -> Outcome {
+    text.map_or(Outcome::Nil, |text| Outcome::Bytes(text.to_bytes()))
 }
 
-pub(crate) fn array<'a>(items: impl Iterator<Item = Option<&'a Text>>) -> Result<Outcome, Rejection> {
+pub(crate) fn array<'a>(items: impl Iterator<Item = Option<Item<'a>>>) -> Result<Outcome, Rejection> {
     let mut budget = ReplyBudget::default();
     let items = items.map(|item| item.map(|text| budget.take(text)).transpose());
     Ok(ValueOutcome::Array(items.collect::<Result<_, _>>()?).into())
 }
 
-pub(super) fn texts<'a>(items: impl Iterator<Item = &'a Text>) -> Result<Vec<Bytes>, Rejection> {
+pub(super) fn texts<'a>(items: impl Iterator<Item = Item<'a>>) -> Result<Vec<Bytes>, Rejection> {
     let mut budget = ReplyBudget::default();
     items.map(|text| budget.take(text)).collect()
 }
 
 pub(super) fn pairs<'a>(
-    items: impl Iterator<Item = &'a (Text, Text)>,
+    items: impl Iterator<Item = MemberRef<'a>>,
 ) -> Result<Vec<(Bytes, Bytes)>, Rejection> {
     let mut budget = ReplyBudget::default();
-    items.map(|(field, value)| Ok((budget.take(field)?, budget.take(value)?))).collect()
+    items.map(|member| Ok((budget.take(member.name)?, budget.take(member.value)?))).collect()
 }

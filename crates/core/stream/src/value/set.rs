@@ -7,7 +7,6 @@ use rivermark_commands::value::{MemberScan, ValueOutcome};
 use rivermark_commands::{Outcome, dispatch, operations};
 use rivermark_types::parse_integer;
 
-use super::member::Text;
 use super::reply::{Answer, Written, counted, texts};
 use super::sample;
 use super::table::Table;
@@ -26,7 +25,7 @@ pub(super) fn read(table: &Table, read: &SetRead) -> Answer {
 fn add(table: &mut Table, members: &[Bytes]) -> Written {
     let before = table.length();
     for member in members {
-        table.insert(member, Text::default());
+        table.insert(member, &[]);
     }
     counted(table.length() - before)
 }
@@ -37,7 +36,7 @@ fn remove(table: &mut Table, members: &[Bytes]) -> Written {
 
 fn pop(table: &mut Table, count: &Option<u64>, &seed: &u64) -> Written {
     let positions = sample::distinct(table.length(), count.unwrap_or(1), seed);
-    let mut popped = texts(positions.iter().map(|position| &table.nth(*position).0))?;
+    let mut popped = texts(positions.iter().map(|position| table.nth(*position).name))?;
     table.remove_all(&popped);
     let outcome = match count {
         Some(_) => ValueOutcome::Set(popped).into(),
@@ -55,7 +54,7 @@ fn are_members(table: &Table, members: &[Bytes]) -> Answer {
 }
 
 fn all_members(table: &Table) -> Answer {
-    let mut members = texts(table.iter().map(|(name, _)| name))?;
+    let mut members = texts(table.iter().map(|member| member.name))?;
     if members.len() <= SORTED_INTEGERS_MAX && members.iter().all(|it| parse_integer(it).is_some()) {
         members.sort_by_key(|it| parse_integer(it));
     }
@@ -64,5 +63,5 @@ fn all_members(table: &Table) -> Answer {
 
 fn scan(table: &Table, scan: &MemberScan) -> Answer {
     let (cursor, page) = table.scan(scan);
-    Ok(ValueOutcome::Page { cursor, items: texts(page.into_iter().map(|(name, _)| name))? }.into())
+    Ok(ValueOutcome::Page { cursor, items: texts(page.into_iter().map(|member| member.name))? }.into())
 }

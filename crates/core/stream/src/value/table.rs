@@ -3,111 +3,224 @@
 //! Each member has a number, which is replicated and serves as a cursor: it stays the same while the member exists, on every
 //! replica and in every shard.
 
-use bytes::Bytes;
-use rivermark_commands::value::MemberScan;
+use std::ops::Range;
 
-use super::member::{Member, Text, text};
+use bytes::Bytes;
+use either::Either;
+use rivermark_commands::value::{MemberScan, ValueType};
+
+use super::member::{Item, Member, MemberRef, NUMBERS_MAX, Text};
+use super::packed::{self, Packed};
 use super::scan;
 use crate::chunk_map::ChunkMap;
 
-/// No table ever has this many additions. The limit keeps a forged payload from using up the numbers.
-const NUMBERS_MAX: u64 = 1 << 62;
+#[derive(Clone, Debug)]
+pub(crate) enum Table {
+    Packed(Packed),
+    Tree(Tree),
+}
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Table {
+pub(crate) struct Tree {
     numbers: ChunkMap<Text, u64>,
     /// The name and the value of each number.
     in_order: ChunkMap<u64, (Text, Text)>,
-    pub(super) text_bytes: usize,
+    text_bytes: usize,
 }
 
 impl Table {
     /// The names must differ.
-    pub(super) fn of_names(names: impl Iterator<Item = Text>) -> Self {
-        let mut table = Self::default();
-        for (number, name) in (0..).zip(names) {
-            table.append(Member { number, name, value: Text::default() });
+    pub(super) fn of_names(names: &[Text]) -> Self {
+        let members =
+            (0..).zip(names).map(|(number, name)| MemberRef { number, ..MemberRef::of(Item::Shared(name)) });
+        if packed::fits(names.len(), names.iter().map(|name| name.len()).sum()) {
+            Self::Packed(Packed::of(ValueType::Set, members))
+        } else {
+            Self::Tree(Tree::of(members))
         }
-        table
-    }
-
-    pub(super) fn contains(&self, name: &Text) -> bool {
-        self.numbers.contains_key(name)
-    }
-
-    pub(super) fn nth(&self, position: usize) -> &(Text, Text) {
-        &self.in_order.nth(position).expect("the position exists").1
     }
 
     pub(super) fn length(&self) -> usize {
-        self.in_order.len()
+        match self {
+            Self::Packed(packed) => packed.length(),
+            Self::Tree(tree) => tree.in_order.len(),
+        }
     }
 
-    pub(super) fn get(&self, name: &Bytes) -> Option<&Text> {
-        self.in_order.get(self.numbers.get(&text(name))?).map(|(_, value)| value)
+    pub(super) fn text_bytes(&self) -> usize {
+        match self {
+            Self::Packed(packed) => packed.text_bytes(),
+            Self::Tree(tree) => tree.text_bytes,
+        }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &(Text, Text)> {
-        self.in_order.iter().map(|(_, pair)| pair)
+    pub(super) fn get(&self, name: &[u8]) -> Option<Item<'_>> {
+        match self {
+            Self::Packed(packed) => packed.find(name).map(|(_, member)| member.value),
+            Self::Tree(tree) => {
+                tree.in_order.get(&tree.number_of(name)?).map(|(_, value)| Item::Shared(value))
+            }
+        }
+    }
+
+    pub(super) fn nth(&self, position: usize) -> MemberRef<'_> {
+        self.members_from(position).next().expect("the position exists")
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = MemberRef<'_>> {
+        self.members_from(0)
+    }
+
+    pub(super) fn members_from(&self, position: usize) -> impl Iterator<Item = MemberRef<'_>> {
+        match self {
+            Self::Packed(packed) => Either::Left(packed.iter().skip(position)),
+            Self::Tree(tree) => Either::Right(tree.at(position..self.length())),
+        }
     }
 
     /// Returns whether the name is new.
-    pub(super) fn insert(&mut self, name: &Bytes, value: Text) -> bool {
-        let name = text(name);
-        let Some(number) = self.numbers.get(&name) else {
-            self.append(Member { number: self.next_number(), name, value });
-            return true;
-        };
-        let (_, old) = self.in_order.get_mut(number).expect("every name has a member");
-        self.text_bytes = self.text_bytes + value.len() - old.len();
-        *old = value;
-        false
+    pub(super) fn insert(&mut self, name: &[u8], value: &[u8]) -> bool {
+        if self.replace(name, value) {
+            return false;
+        }
+        let number = self.next_number();
+        self.append(MemberRef { number, name: Item::Borrowed(name), value: Item::Borrowed(value) });
+        true
     }
 
     /// Returns how many of the names were members.
     pub(super) fn remove_all(&mut self, names: &[Bytes]) -> usize {
         let before = self.length();
         for name in names {
-            let Some(number) = self.numbers.remove(&text(name)) else { continue };
-            let (name, value) = self.in_order.remove(&number).expect("every name has a member");
-            self.text_bytes -= name.len() + value.len();
+            match self {
+                Self::Packed(packed) => {
+                    if let Some((position, _)) = packed.find(name) {
+                        packed.splice(position..position + 1, None);
+                    }
+                }
+                Self::Tree(tree) => tree.remove(name),
+            }
         }
         before - self.length()
     }
 
     /// The next cursor, and the matching members of a page.
-    pub(super) fn scan(&self, scan: &MemberScan) -> (u64, Vec<&(Text, Text)>) {
-        fn numbered((number, pair): &(u64, (Text, Text))) -> (u64, &Text, &(Text, Text)) {
-            (*number, &pair.0, pair)
+    pub(super) fn scan(&self, scan: &MemberScan) -> (u64, Vec<MemberRef<'_>>) {
+        fn numbered(member: MemberRef<'_>) -> (u64, Item<'_>, MemberRef<'_>) {
+            (member.number, member.name, member)
         }
         if scan.cursor / MemberScan::DESCENDING != 1 {
-            let (next, page) =
-                scan::page(self.in_order.range_from(&scan.cursor).map(numbered), self.length(), scan);
+            let rest = self.members_from(self.count_below(scan.cursor));
+            let (next, page) = scan::page(rest.map(numbered), self.length(), scan);
             return (next.unwrap_or(0), page);
         }
-        let older = self.in_order.between(0, Some(scan.cursor - MemberScan::DESCENDING + 1));
+        let older = 0..self.count_below(scan.cursor - MemberScan::DESCENDING + 1);
+        let older = match self {
+            Self::Packed(packed) => Either::Left(packed.at(older)),
+            Self::Tree(tree) => Either::Right(tree.at(older)),
+        };
         let (next, mut page) = scan::page(older.rev().map(numbered), self.length(), scan);
         page.reverse();
         (next.map_or(0, |number| MemberScan::DESCENDING + number), page)
     }
 
-    pub(super) fn members_from(&self, position: usize) -> impl Iterator<Item = Member> {
-        let members = self.in_order.at(position..self.length()).cloned();
-        members.map(|(number, (name, value))| Member { number, name, value })
+    pub(super) fn push(&mut self, member: &Member) -> bool {
+        let is_next = (self.next_number()..NUMBERS_MAX).contains(&member.number);
+        let is_valid = is_next && self.get(&member.name).is_none();
+        if is_valid {
+            self.append(member.view());
+        }
+        is_valid
     }
 
-    pub(super) fn push(&mut self, member: Member) -> bool {
-        let is_next = (self.next_number()..NUMBERS_MAX).contains(&member.number);
-        (is_next && !self.numbers.contains_key(&member.name)).then(|| self.append(member)).is_some()
+    /// Returns false if there is no such member.
+    fn replace(&mut self, name: &[u8], value: &[u8]) -> bool {
+        match self {
+            Self::Packed(packed) => {
+                let Some((position, old)) = packed.find(name) else { return false };
+                if *old.value == *value {
+                    return true;
+                }
+                if !packed::fits(packed.length(), packed.text_bytes() - old.value.len() + value.len()) {
+                    *self = Self::Tree(Tree::of(packed.iter()));
+                    return self.replace(name, value);
+                }
+                let new = MemberRef {
+                    number: old.number,
+                    name: Item::Borrowed(name),
+                    value: Item::Borrowed(value),
+                };
+                packed.splice(position..position + 1, Some(new));
+            }
+            Self::Tree(tree) => {
+                let Some(number) = tree.number_of(name) else { return false };
+                let (_, old) = tree.in_order.get_mut(&number).expect("every name has a member");
+                tree.text_bytes = tree.text_bytes + value.len() - old.len();
+                *old = value.into();
+            }
+        }
+        true
+    }
+
+    fn append(&mut self, member: MemberRef<'_>) {
+        match self {
+            Self::Packed(packed) if packed.has_room_for(member.text_bytes()) => {
+                packed.splice(packed.length()..packed.length(), Some(member));
+            }
+            Self::Packed(packed) => {
+                let mut tree = Tree::of(packed.iter());
+                tree.append(member);
+                *self = Self::Tree(tree);
+            }
+            Self::Tree(tree) => tree.append(member),
+        }
+    }
+
+    /// How many members have a lower number.
+    fn count_below(&self, number: u64) -> usize {
+        match self {
+            Self::Packed(packed) => packed.iter().take_while(|member| member.number < number).count(),
+            Self::Tree(tree) => tree.in_order.rank(&number),
+        }
     }
 
     fn next_number(&self) -> u64 {
-        self.in_order.last().map_or(0, |(number, _)| number + 1)
+        self.length().checked_sub(1).map_or(0, |last| self.nth(last).number + 1)
+    }
+}
+
+impl Tree {
+    pub(super) fn of<'a>(members: impl Iterator<Item = MemberRef<'a>>) -> Self {
+        let mut tree = Self::default();
+        for member in members {
+            tree.append(member);
+        }
+        tree
     }
 
-    fn append(&mut self, Member { number, name, value }: Member) {
-        self.text_bytes += name.len() + value.len();
-        self.numbers.insert(name.clone(), number);
-        self.in_order.insert(number, (name, value));
+    fn number_of(&self, name: &[u8]) -> Option<u64> {
+        self.numbers.get_by(|own| own[..].cmp(name)).copied()
+    }
+
+    fn at(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = MemberRef<'_>> {
+        self.in_order.at(positions).map(|(number, (name, value))| MemberRef {
+            number: *number,
+            name: Item::Shared(name),
+            value: Item::Shared(value),
+        })
+    }
+
+    fn append(&mut self, member: MemberRef<'_>) {
+        self.text_bytes += member.text_bytes();
+        let name = member.name.to_text();
+        self.numbers.insert(name.clone(), member.number);
+        self.in_order.insert(member.number, (name, member.value.to_text()));
+    }
+
+    fn remove(&mut self, name: &[u8]) {
+        let Ok(position) = self.numbers.search_by(|own| own[..].cmp(name)) else { return };
+        let (_, number) = self.numbers.remove_at(position);
+        let (name, value) = self.in_order.remove(&number).expect("every name has a member");
+        self.text_bytes -= name.len() + value.len();
     }
 }

@@ -137,7 +137,9 @@ impl Host {
     pub fn restart(&mut self) {
         self.write_out();
         let image = self.machine.image();
+        let scanned = (self.kind.scan)(&mut image.pieces().map(Ok)).expect("its own snapshot");
         self.machine = downcast((self.kind.restore)(&mut image.pieces().map(Ok)).expect("its own snapshot"));
+        assert_eq!(scanned, self.machine.roots(), "a scan finds the roots that a restore does");
     }
 
     /// What the roots lead to. The sections must have been written out.

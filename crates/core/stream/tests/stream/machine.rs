@@ -17,6 +17,7 @@ mod recovery;
 mod scores;
 mod sessions;
 mod sharing;
+mod sizes;
 mod snapshots;
 mod tally;
 mod transactions;

@@ -9,7 +9,7 @@ use rivermark_types::{StreamKey, UnixMillis};
 use crate::commands::Change;
 use crate::commands::keys::remove;
 use crate::keyspace::object::ObjectRef;
-use crate::value::member::incremented;
+use crate::value::member::{Item, incremented};
 use crate::value::reply::{Answer, bulk_or_nil};
 use crate::value::{Value, float, substring};
 
@@ -97,7 +97,7 @@ fn increment((change, key): Target<'_, '_>, &by: &i64) -> Answer {
 fn increment_float((change, key): Target<'_, '_>, by: &[u8]) -> Answer {
     let sum = float::sum(get(change, key)?, by, Rejection::NotAFloat)?;
     store(change, key, &sum, deadline(change, key));
-    Ok(bulk_or_nil(Some(&sum)))
+    Ok(bulk_or_nil(Some(Item::Shared(&sum))))
 }
 
 fn append((change, key): Target<'_, '_>, text: &[u8]) -> Answer {
