@@ -1,5 +1,6 @@
 //! The subcommands that change a running cluster. Those that move replicas or slots are in [`goal`].
 
+mod clocks;
 mod goal;
 mod preview;
 mod progress;
@@ -80,13 +81,13 @@ impl Operation {
             OperateArguments::TransferLeader { shard, node, .. } => {
                 return self.transfer_leader(ShardId::new(*shard), NodeId::new(*node)).await;
             }
-            OperateArguments::Recover { shard, accept_data_loss, .. } => {
-                return self.recover(ShardId::new(*shard), *accept_data_loss).await;
+            OperateArguments::Recover { shard, accept_data_loss, accept_wrong_clock, .. } => {
+                return self.recover(ShardId::new(*shard), *accept_data_loss, *accept_wrong_clock).await;
             }
             OperateArguments::Scale { nodes, split, .. } => {
                 (GoalChange::Scale((*nodes).into()), &split.goal, split.force)
             }
-            OperateArguments::SetReplication { replicas, force, goal } => {
+            OperateArguments::SetReplication { replicas, force, goal, .. } => {
                 (GoalChange::Replicate(*replicas), goal, *force)
             }
             OperateArguments::Reshard { shards, split } => {
@@ -116,6 +117,12 @@ impl Operation {
                 requester.add(change).await?;
                 (change, None)
             };
+        if let OperateArguments::SetReplication { replicas, accept_wrong_clock: false, .. }
+        | OperateArguments::Scale { replication: Some(replicas), accept_wrong_clock: false, .. } =
+            arguments
+        {
+            clocks::check_replication(&self.operator, &self.operator.topology().await?, *replicas).await?;
+        }
         let ends_at_removal = matches!(arguments, OperateArguments::Scale { wait_for: WaitFor::Removal, .. });
         let Self { operator, client, wait_max } = self;
         if goal.dry_run {
@@ -337,7 +344,12 @@ impl Operation {
 
 /// `rivermark cluster recover`: says what a recovery may lose, and carries it out.
 impl Operation {
-    async fn recover(&self, shard: ShardId, accepts_data_loss: bool) -> anyhow::Result<()> {
+    async fn recover(
+        &self,
+        shard: ShardId,
+        accepts_data_loss: bool,
+        accepts_wrong_clock: bool,
+    ) -> anyhow::Result<()> {
         let topology = self.operator.topology().await?;
         let is_spent =
             topology.shard(shard).is_some_and(Shard::is_retired) && topology.migration_of(shard).is_none();
@@ -349,6 +361,12 @@ impl Operation {
         };
         for line in &describe(&plan) {
             say!("{line}");
+        }
+        if let Some(fault) = clocks::check(&self.operator, plan.recover.recovery.survivor.node()).await {
+            if !accepts_wrong_clock {
+                return clocks::refuse(&fault);
+            }
+            say!("{fault}");
         }
         if shard != ShardId::METADATA && !has_leader(&status(&self.client).await?, ShardId::METADATA) {
             bail!(

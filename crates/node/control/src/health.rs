@@ -3,6 +3,7 @@
 mod absences;
 mod advice;
 mod assembly;
+pub(crate) mod certificates;
 pub mod checks;
 pub mod doctor;
 pub(crate) mod events;

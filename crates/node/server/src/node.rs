@@ -2,6 +2,7 @@
 
 pub mod disk_limit;
 pub mod memory_limit;
+mod retained_memory;
 pub mod saves;
 
 use std::sync::Arc;

@@ -59,6 +59,8 @@ struct State {
     peers: BTreeMap<NodeId, Reading>,
     /// The offset on which this node and most of its peers last agreed.
     agreed: Option<i64>,
+    /// The last estimate that had enough clocks to outvote this node's.
+    of_majority: Option<i64>,
     is_skewed: bool,
 }
 
@@ -137,6 +139,13 @@ impl Clocks {
         self.skew_ms(self.local())
     }
 
+    /// Like [`Self::ahead_ms`], but it is not forgotten when the peers stop responding.
+    pub(crate) fn last_known_ahead_ms(&self) -> i64 {
+        let local = self.local();
+        let present = self.skew_ms(local);
+        self.state.lock().of_majority.map_or(present, |offset| local.offset.saturating_sub(offset))
+    }
+
     fn skew_ms(&self, local: LocalTime) -> i64 {
         let mut state = self.state.lock();
         // Of the times that a peer may have, the one nearest to this machine's, so that a slow network is no skew.
@@ -148,6 +157,9 @@ impl Clocks {
         let estimate = bounds.estimate(local.offset, state.agreed);
         if estimate.is_agreed && count > 1 {
             state.agreed = Some(estimate.offset);
+        }
+        if count > 2 {
+            state.of_majority = Some(estimate.offset);
         }
         let ahead_ms = local.offset.saturating_sub(estimate.offset);
         let is_skewed = ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;

@@ -33,7 +33,7 @@ pub use rivermark_tasks::{
     offload_detached,
 };
 pub use rivermark_tiering::{
-    DiskPressure, HistoryOptions, HistoryStats, LostEntries, PinnedBlobs, ReadColdError,
+    DiskPressure, HeldImage, HistoryOptions, HistoryStats, Images, LostEntries, PinnedBlobs, ReadColdError,
 };
 
 pub use crate::clocks::CLOCK_DIFFERENCE_MAX_MS;

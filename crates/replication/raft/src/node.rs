@@ -42,7 +42,7 @@ use rivermark_mux as mux;
 use rivermark_raft_log::RaftLog;
 use rivermark_store::LostFile;
 use rivermark_tasks::{Ticker, offload, spawn};
-use rivermark_tiering::{DiskPressure, HistoryContext, HistoryStats, MoveThrottle};
+use rivermark_tiering::{DiskPressure, HistoryContext, HistoryStats, Images, MoveThrottle};
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -302,8 +302,14 @@ impl RaftNode {
         self.directory.history.set_memory_max(bytes);
     }
 
-    pub fn set_disk_pressure(&self, pressure: DiskPressure) {
-        self.directory.history.set_disk_pressure(pressure);
+    /// `room` is how much may be written before the node refuses writes.
+    pub fn set_disk_pressure(&self, pressure: DiskPressure, room: u64) {
+        self.directory.history.set_disk_pressure(pressure, room);
+    }
+
+    /// Those of the snapshots and backups that are being written.
+    pub fn images(&self) -> &Images {
+        &self.directory.history.images
     }
 
     /// Limits how fast the replicas that move to this node are received, all together. Zero is no limit.
@@ -323,7 +329,7 @@ impl RaftNode {
 
     /// If the file system does not answer at once, its part is that of an earlier call.
     pub fn disk_usage(&self) -> BoxFuture<'_, DiskUsage> {
-        Box::pin(disk_space::usage(&self.directory))
+        Box::pin(disk_space::usage(&self.directory, &self.hosted))
     }
 
     /// The size of a full history file.

@@ -298,6 +298,11 @@ impl Replica {
         self.cell.read(|machine| read(downcast(machine)))
     }
 
+    /// See [`MachineCell::load_epoch`].
+    pub fn load_epoch(&self) -> Option<u64> {
+        self.cell.load_epoch()
+    }
+
     /// The shard's time, for queries after a [`Self::read_barrier`].
     pub fn stamp(&self) -> Stamp {
         self.stamps.next()
@@ -317,6 +322,12 @@ impl Replica {
     /// none.
     pub fn take_longest_commit(&self) -> Duration {
         self.proposals.take_longest_commit()
+    }
+
+    /// Returns the time spent on applying log entries and running scripts since the last call.
+    pub fn take_busy_time(&self) -> Duration {
+        let applying = Duration::from_micros(self.cell.busy_us.swap(0, Ordering::Relaxed));
+        applying + std::mem::take(&mut *self.proposals.script_time.lock())
     }
 
     /// How often keys were changed or removed since the last snapshot was begun.

@@ -18,6 +18,7 @@ use rivermark_types::limits::HISTORY_FILES_OPEN_MAX;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::images::Images;
 use crate::replica::ReplicaHistory;
 
 /// How long to wait after a write-out has failed.
@@ -87,6 +88,11 @@ pub type PinSnapshot = Arc<dyn Fn(ShardId, u64) -> Option<(Pin, u64)> + Send + S
 
 pub struct NodeHistory {
     pub store: HistoryStore,
+    pub images: Images,
+    /// The sizes of the snapshots that are being written.
+    pub claimed_disk_bytes: AtomicU64,
+    /// How much may be written before the node refuses writes.
+    disk_room: AtomicU64,
     replicas: Mutex<BTreeMap<ShardId, Weak<ReplicaHistory>>>,
     memory_max: AtomicU64,
     fresh_bytes: AtomicU64,
@@ -113,6 +119,9 @@ impl NodeHistory {
         let memory_max = AtomicU64::new(memory_max);
         Self {
             store,
+            images: Images::default(),
+            claimed_disk_bytes: AtomicU64::new(0),
+            disk_room: AtomicU64::new(u64::MAX),
             replicas: Default::default(),
             memory_max,
             fresh_bytes: Default::default(),
@@ -148,8 +157,19 @@ impl NodeHistory {
         *self.disk_pressure.lock() == DiskPressure::Critical
     }
 
-    pub fn set_disk_pressure(&self, pressure: DiskPressure) {
+    pub fn set_disk_pressure(&self, pressure: DiskPressure, room: u64) {
         *self.disk_pressure.lock() = pressure;
+        self.disk_room.store(room, Relaxed);
+    }
+
+    pub fn disk_room(&self) -> u64 {
+        self.disk_room.load(Relaxed)
+    }
+
+    /// The part of [`Self::disk_room`] for the log of one stream shard.
+    pub(crate) fn disk_room_per_shard(&self) -> u64 {
+        let shards = self.replicas.lock().keys().filter(|shard| **shard != ShardId::METADATA).count();
+        self.disk_room() / shards.max(1) as u64
     }
 
     pub fn is_disk_exhausted(&self) -> bool {

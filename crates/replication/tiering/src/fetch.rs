@@ -116,7 +116,8 @@ impl<'a> Fetcher<'a> {
 
     /// Fetches what this replica lacks of a received snapshot. Blobs that no replica has are left out, or the shard could
     /// never get a new replica again.
-    pub async fn fill(&self, roots: Roots, last_attach: u64, sender: NodeId) -> Result<Fill, Status> {
+    pub async fn fill(&self, roots: Roots, sender: NodeId) -> Result<Fill, Status> {
+        let last_attach = roots.last_attach;
         let (fill, own, number) = {
             let mut state = self.history.state.lock();
             state.fills += 1;
@@ -144,7 +145,11 @@ impl<'a> Fetcher<'a> {
     /// Fetches every cold blob of the machine that has no intact copy here. Returns those that no replica has sent.
     pub(crate) async fn repair_all(&self) -> Result<Gaps, Status> {
         // What is fresh may not be in a file.
+        let epoch = self.history.cell.load_epoch();
         let (fork, _pinned) = self.history.pinned(StateMachine::fork);
+        if epoch.is_none() || self.history.cell.load_epoch() != epoch {
+            return Err(Status::unavailable("the replica is loading a snapshot"));
+        }
         let fork = self.history.write_out(fork).await.map_err(|error| self.write_failed(error))?;
         let roots = offload(move || fork.roots()).await.map_err(internal)?;
         self.complete(roots, BlobId::default(), Purpose::Repair).await

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use rivermark_commands::{MachineKind, StateMachine};
+use rivermark_commands::{DeferredDrop, MachineKind, StateMachine};
 use rivermark_tasks::drop_in_background;
 use rivermark_types::Stamp;
 use tokio::sync::{Notify, watch};
@@ -25,10 +25,14 @@ pub struct MachineCell {
     pub deadline_advanced: Notify,
     /// The machine's count of changes at its last snapshot.
     changes_saved: AtomicU64,
+    /// Increases when the machine is unloaded, and again when it is replaced after that.
+    load_epoch: AtomicU64,
     /// Whether this node leads the shard.
     leads: AtomicBool,
-    /// Set while the applier waits for entries to leave the memory.
+    /// Set while the applier waits for entries to leave the memory, or for an image to be written.
     pub awaits_write_out: AtomicBool,
+    /// The time spent on applying log entries, until it is taken.
+    pub busy_us: AtomicU64,
     /// Images taken at checkpoints while replicas are being compared.
     pub checkpoints: Checkpoints,
     /// Cancelled once the engine has dropped its applier.
@@ -45,8 +49,10 @@ impl MachineCell {
             stamp: Mutex::default(),
             deadline_advanced: Notify::new(),
             changes_saved: AtomicU64::new(0),
+            load_epoch: AtomicU64::new(0),
             leads: AtomicBool::new(false),
             awaits_write_out: AtomicBool::new(false),
+            busy_us: AtomicU64::new(0),
             checkpoints: Checkpoints::default(),
             applier_dropped: CancellationToken::new(),
         }
@@ -72,7 +78,19 @@ impl MachineCell {
 
     pub fn replace(&self, machine: Box<dyn StateMachine>) {
         let former = std::mem::replace(&mut *self.machine.write(), machine);
+        self.load_epoch.store(self.load_epoch.load(Ordering::SeqCst).next_multiple_of(2), Ordering::SeqCst);
         drop_in_background(former);
+    }
+
+    /// See [`StateMachine::unload`]. Dropping the result frees the memory.
+    pub fn unload(&self) -> Option<DeferredDrop> {
+        self.load_epoch.fetch_or(1, Ordering::SeqCst);
+        self.machine.write().unload()
+    }
+
+    /// `None` while the machine is unloaded. What was read between two calls that return the same number is the machine's state.
+    pub fn load_epoch(&self) -> Option<u64> {
+        Some(self.load_epoch.load(Ordering::SeqCst)).filter(|epoch| epoch.is_multiple_of(2))
     }
 
     /// The greatest stamp that was applied.

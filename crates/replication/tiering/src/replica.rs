@@ -32,10 +32,12 @@ use tonic::transport::Channel;
 
 use crate::budget::NodeHistory;
 use crate::collection::Erasures;
+use crate::images::{HeldImage, Images};
 use crate::machine_cell::MachineCell;
 use crate::move_throttle::MoveThrottle;
 use crate::reading::PinnedBlobs;
 use crate::replay_copies::Copies;
+use crate::snapshot_size::SnapshotSize;
 
 /// A snapshot covers a log entry that has read a blob by then, which frees its replay copy.
 const COLD_READS_REPLAYED_FOR: Duration = Duration::from_secs(300);
@@ -102,6 +104,10 @@ pub struct ReplicaHistory {
     pub(crate) progress_at: Mutex<Option<Instant>>,
     /// The machine's fresh bytes, as included in the node's total.
     pub(crate) fresh_bytes: AtomicU64,
+    /// Those that end by themselves, unlike those of backups.
+    images: Images,
+    /// The index of the last snapshot that another replica has sent. One of this replica that covers less is of no use.
+    pub received_upto: AtomicU64,
     pub(crate) state: Mutex<State>,
 }
 
@@ -124,6 +130,7 @@ pub(crate) struct State {
     pub(crate) fills: usize,
     pub(crate) fills_begun: u64,
     pub(crate) snapshot: DurableSnapshot,
+    pub(crate) snapshot_size: SnapshotSize,
     /// The roots of the latest snapshot, while they wait for a collection.
     pub(crate) roots: Option<Roots>,
     /// All garbage since the replica started, in bytes before compression, and how much of it has been collected.
@@ -180,6 +187,10 @@ pub struct DurableSnapshot {
 pub struct SnapshotPressure {
     pub footprint: Footprint,
     pub last_bytes: u64,
+    /// The predicted size of a snapshot that is taken now.
+    pub next_bytes: u64,
+    /// How much the shard's log may grow before the node refuses writes.
+    pub disk_room: u64,
     /// The garbage that only a new snapshot can release, or the replay copies if they are more.
     pub garbage: u64,
     pub is_wanted: bool,
@@ -222,6 +233,8 @@ impl ReplicaHistory {
             last_in_snapshot: AtomicU64::default(),
             progress_at: Mutex::default(),
             fresh_bytes: Default::default(),
+            images: Images::default(),
+            received_upto: AtomicU64::new(0),
             state,
         });
         history.context.node.register(&history);
@@ -280,8 +293,33 @@ impl ReplicaHistory {
         self.note_snapshot(index, bytes, roots, self.cell.read(Tiered::last_attach), self.garbage());
         let (_, file_bytes) = self.files.usage();
         let mut state = self.state.lock();
+        state.snapshot_size = SnapshotSize::measured(state.footprint, bytes);
         // A restart reads no file, unless it has clearly interrupted a collection.
         state.must_collect |= is_received || file_bytes > state.footprint.cold + state.footprint.cold / 4;
+    }
+
+    /// Records the size of a snapshot of a machine with this footprint, whether or not it was written.
+    pub fn note_snapshot_size(&self, footprint: Footprint, bytes: u64) {
+        self.state.lock().snapshot_size = SnapshotSize::measured(footprint, bytes);
+    }
+
+    pub fn node(&self) -> &Arc<NodeHistory> {
+        &self.context.node
+    }
+
+    /// For an image that is released without the help of later log entries, because those may wait for it.
+    pub fn hold_image(&self) -> [HeldImage; 2] {
+        [self.images.hold(), self.context.node.images.hold()]
+    }
+
+    /// Frees the keys of a machine that a durable snapshot up to this index is about to replace.
+    pub async fn unload(&self, covered: u64) {
+        self.received_upto.fetch_max(covered, Ordering::Relaxed);
+        self.stopping.run_until_cancelled(self.images.all_released()).await;
+        let keys = self.cell.unload();
+        self.cell.read(|machine| self.observe(machine));
+        // This fails only if the runtime is shutting down.
+        let _ = offload(move || drop(keys)).await;
     }
 
     /// Must be called for all that arrives of a snapshot and of its history.
@@ -312,6 +350,7 @@ impl ReplicaHistory {
     }
 
     pub fn snapshot_pressure(&self) -> SnapshotPressure {
+        let disk_room = self.context.node.disk_room_per_shard();
         let state = self.state.lock();
         let covered = state.snapshot.attach;
         SnapshotPressure {
@@ -319,6 +358,8 @@ impl ReplicaHistory {
             has_new_attach: state.applied_attach.id > covered.id,
             footprint: state.footprint,
             last_bytes: state.snapshot.bytes,
+            next_bytes: state.snapshot_size.predict(&state.footprint),
+            disk_room,
             garbage: (state.garbage - state.snapshot.garbage).max(self.files.replay_copy_bytes()),
             is_wanted: state.wants_snapshot
                 || state.first_cold_read.is_some_and(|at| at.elapsed() >= COLD_READS_REPLAYED_FOR),
@@ -438,11 +479,22 @@ impl ReplicaHistory {
 
 /// Writes the fresh blobs of a fork of the machine to files and to the cache, and then releases them from the machine.
 impl ReplicaHistory {
-    /// Returns once more may be applied: fresh blobs are within the node's budget, or the replica stops.
+    /// Returns once more may be applied: fresh blobs and images are within the node's limits, or the replica stops.
     pub async fn admit(&self) {
         // Memory that the metadata shard does not take must not hold it back.
         if self.context.node.is_due() && self.shard != rivermark_types::ShardId::METADATA {
             self.stopping.run_until_cancelled(self.context.node.admit()).await;
+        }
+        let of_node = &self.context.node.images;
+        if self.images.any() && of_node.is_over_limit() && self.shard != ShardId::METADATA {
+            let since = Instant::now();
+            tokio::select! {
+                biased;
+                () = self.stopping.cancelled() => {}
+                () = self.images.all_released() => {}
+                () = of_node.within_limit() => {}
+            }
+            self.context.node.count_wait(since);
         }
     }
 

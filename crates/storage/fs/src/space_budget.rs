@@ -16,8 +16,26 @@ impl SpaceBudget {
     /// On a disk that is nearly full already, a file may take half of the rest, because space is freed by writing a snapshot or
     /// by rewriting a file.
     pub fn measure(fs: &dyn FileSystem, path: &Path) -> Self {
+        Self::keeping(KEPT_FREE_BYTES, fs, path)
+    }
+
+    /// Writes are refused before a snapshot would leave the log less than the usual room, and it must then still fit.
+    pub fn for_snapshot(fs: &dyn FileSystem, path: &Path) -> Self {
+        Self::keeping(KEPT_FREE_BYTES / 4, fs, path)
+    }
+
+    /// The free space with which a file of this size leaves the log the usual room.
+    pub fn needed_for(bytes: u64) -> u64 {
+        bytes + bytes.min(KEPT_FREE_BYTES)
+    }
+
+    pub fn left(&self) -> u64 {
+        self.0
+    }
+
+    fn keeping(kept: u64, fs: &dyn FileSystem, path: &Path) -> Self {
         let available = fs.available_bytes(path).unwrap_or(u64::MAX);
-        Self(available.saturating_sub(KEPT_FREE_BYTES).max(available / 2))
+        Self(available.saturating_sub(kept).max(available / 2))
     }
 
     /// Must be called before each write.

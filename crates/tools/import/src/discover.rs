@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
 use redis::cmd;
+use rivermark_output::human;
 use rivermark_types::limits::DATABASES;
 
 use crate::fault::{Result, if_supported};
@@ -30,6 +31,25 @@ pub(crate) async fn inventory(job: &Job<'_>) -> anyhow::Result<Inventory> {
     };
     job.arguments.ensure_patterns_match(&found.streams, &found.values)?;
     Ok(found)
+}
+
+/// # Errors
+/// The time of a shard of the target is ahead, so keys would expire on arrival.
+pub(crate) async fn check_target_time(job: &Job<'_>) -> anyhow::Result<()> {
+    if !job.target.is_rivermark() {
+        return Ok(());
+    }
+    let ask = async || if_supported(job.target.info(&(job.target.seed(), 0), &["time"]).await);
+    let fields = job.with_retries(ask).await?.unwrap_or_default();
+    let ahead_ms = fields.get("time_ahead_ms").and_then(|ms| ms.parse().ok());
+    if let (Some(shard), Some(ahead_ms)) = (fields.get("time_ahead_shard"), ahead_ms) {
+        anyhow::bail!(
+            "the time of the target's shard {shard} is {} ahead, so imported keys could expire at once: run `rivermark cluster \
+             reset-time` first",
+            human::duration(ahead_ms)
+        );
+    }
+    Ok(())
 }
 
 async fn take_inventory(job: &Job<'_>, live: &Live) -> Result<Inventory> {

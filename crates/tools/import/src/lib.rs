@@ -60,6 +60,9 @@ fn perform(arguments: &ImportArguments) -> anyhow::Result<Verdict> {
         let job = Job::open(arguments).await?;
         let work = async {
             job.with_retries(async || discover::missing_commands::warn(&job).await).await?;
+            if arguments.check.is_none() && !arguments.dry_run {
+                discover::check_target_time(&job).await?;
+            }
             match arguments.check {
                 Some(depth) => switch::check_only(&job, depth).await,
                 None if arguments.dry_run => dry_run::run(&job).await,

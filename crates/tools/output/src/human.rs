@@ -23,11 +23,12 @@ pub fn bytes(bytes: u64) -> String {
 
 /// `14 min`, rounded down.
 pub fn duration(ms: u64) -> String {
+    let rounded = |seconds: u64, unit: u64| (seconds + unit / 2) / unit;
     match ms / 1000 {
         seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} d", count(seconds / 86_400)),
+        seconds @ ..7200 => format!("{} min", rounded(seconds, 60)),
+        seconds @ ..172_800 => format!("{} h", rounded(seconds, 3600)),
+        seconds => format!("{} d", count(rounded(seconds, 86_400))),
     }
 }
 

@@ -94,6 +94,9 @@ pub enum OperateArguments {
         /// Number of replicas of each shard; without it, that stays as it is
         #[arg(long, value_name = "R", value_parser = total(SHARD_REPLICAS_MAX))]
         replication: Option<u32>,
+        /// Lower the replication even if a replica with a wrong clock may remain
+        #[arg(long)]
+        accept_wrong_clock: bool,
         /// When to return; the cluster continues in any case
         #[arg(long, value_enum, value_name = "WHAT", default_value = "goal")]
         wait_for: WaitFor,
@@ -119,6 +122,9 @@ pub enum OperateArguments {
         /// Go below 3 replicas, although the shards then do not survive the loss of a node
         #[arg(long)]
         force: bool,
+        /// Lower the replication even if a replica with a wrong clock may remain
+        #[arg(long)]
+        accept_wrong_clock: bool,
         /// How to connect to the cluster.
         #[command(flatten)]
         goal: GoalArguments,
@@ -132,6 +138,9 @@ pub enum OperateArguments {
         /// Recover it, and give up the writes that only the lost replicas had. Without this, nothing is changed
         #[arg(long)]
         accept_data_loss: bool,
+        /// Recover it even if that replica's clock differs from those of the other nodes or of this machine
+        #[arg(long)]
+        accept_wrong_clock: bool,
         /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,

@@ -75,6 +75,11 @@ impl Requester<'_> {
 
 fn describe(ColocatedKeys { node, age_ms, names: [one, other] }: &ColocatedKeys) -> String {
     let age = human::duration((*age_ms).max(1000));
+    if one == other && one.bytes().all(|byte| byte.is_ascii_uppercase()) {
+        return format!(
+            "{age} ago, a script on node {node} called {one}, which works only while one shard has all keys"
+        );
+    }
     format!(
         "{age} ago, a command on node {node} worked only because the keys \"{one}\" and \"{other}\" are in the same shard"
     )

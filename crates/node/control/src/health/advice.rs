@@ -24,7 +24,23 @@ pub(super) fn hints(status: &ClusterStatus, workloads: &[&Workload]) -> Vec<Find
     }
     let hot = status.nodes.iter().filter_map(|node| hot_slot(node, &status.shards, workloads));
     let layout = few_shards(status, workloads).or_else(|| many_shards(status, workloads));
-    layout.into_iter().chain(hot).chain(ordered_pipelines(workloads)).collect()
+    let mut hints: Vec<Finding> = layout.into_iter().chain(hot).collect();
+    if hints.is_empty() {
+        hints.extend(saturated_shards(workloads));
+    }
+    hints.extend(ordered_pipelines(workloads));
+    hints
+}
+
+/// For a shard that no change of the layout would help.
+fn saturated_shards<'a>(workloads: &'a [&Workload]) -> impl Iterator<Item = Finding> + 'a {
+    let saturated = workloads.iter().flat_map(|of| of.saturated_shards.iter().map(|shard| (of.node, *shard)));
+    saturated.map(|(node, shard)| {
+        let what = format!("shard {shard} applies writes or runs scripts nearly all the time, and more cores cannot speed that up");
+        let advice = "look for slow commands and scripts with SLOWLOG GET. To use more shards, give the keys that a script or a \
+            transaction uses together one hash tag, and run `rivermark cluster reshard`";
+        Finding::new("shard-saturated", what, advice).on(node).of(shard)
+    })
 }
 
 /// More shards help only if they put an unused disk or CPU to work.
@@ -40,13 +56,13 @@ fn few_shards(status: &ClusterStatus, workloads: &[&Workload]) -> Option<Finding
         format!("node {} stores no streams", empty.id)
     } else {
         let busy = nodes.iter().find(|node| {
-            is_cpu_bound(node)
+            is_cpu_bound(node, workloads)
                 && led_writes(node, workloads) >= WRITES_PER_SECOND_MIN
                 && hot_slot(node, &status.shards, workloads).is_none()
         })?;
         let idle = nodes.iter().find(|node| {
             node.reachable
-                && !is_cpu_bound(node)
+                && !is_cpu_bound(node, workloads)
                 && !stream_shards(status).any(|shard| node.leads.contains(&shard.id))
         })?;
         format!("node {} is CPU-bound while node {} leads no streams", busy.id, idle.id)
@@ -88,7 +104,11 @@ fn has_replica(shard: &ShardStatus, node: &NodeStatus) -> bool {
     shard.replicas.iter().any(|replica| replica.node == node.id)
 }
 
-fn is_cpu_bound(node: &NodeStatus) -> bool {
+/// A shard uses only a few cores, so a large machine may be bound although most of it is idle.
+fn is_cpu_bound(node: &NodeStatus, workloads: &[&Workload]) -> bool {
+    if workloads.iter().any(|of| of.node == node.id && !of.saturated_shards.is_empty()) {
+        return true;
+    }
     let Some(usage) = node.usage else { return false };
     usage
         .cpu_limit_millicores
@@ -111,7 +131,7 @@ fn ordered_pipelines(workloads: &[&Workload]) -> Option<Finding> {
 }
 
 fn hot_slot(node: &NodeStatus, shards: &[ShardStatus], workloads: &[&Workload]) -> Option<Finding> {
-    if !is_cpu_bound(node) {
+    if !is_cpu_bound(node, workloads) {
         return None;
     }
     // A slot counts only where it is its shard's busiest, so its share is never overestimated.
@@ -196,6 +216,21 @@ mod tests {
     }
 
     #[test]
+    fn a_saturated_shard_is_noticed_on_a_machine_that_is_mostly_idle() {
+        let mut status = with_shards(1);
+        status.nodes[0].usage = Some(NodeUsage {
+            cpu_millicores: 3000,
+            cpu_limit_millicores: Some(32_000),
+            ..NodeUsage::default()
+        });
+        assert_eq!(advice(&status, &load(5000, 0)), "");
+        let saturated = Workload { node: 1, saturated_shards: vec![1], ..load(5000, 0) };
+        assert!(advice(&status, &saturated).contains("node 1 is CPU-bound while node 2 leads no"));
+        let text = advice(&status, &Workload { colocation: Some(Default::default()), ..saturated });
+        assert!(text.contains("shard 1 applies writes or runs scripts nearly all the time"), "{text}");
+    }
+
+    #[test]
     fn one_shard_is_advised_to_a_cluster_that_pays_for_more_and_does_not_need_them() {
         let mut status = with_shards(3);
         assert!(advice(&status, &load(400, 20)).contains("reshard 1"));
@@ -215,6 +250,7 @@ mod tests {
             (status.nodes[0].leads, status.shards[0].slots) = (vec![1, 2], slots.to_owned());
             status.nodes[0].usage = Some(NodeUsage {
                 memory_resident_bytes: 0,
+                memory_retained_bytes: 0,
                 memory_limit_bytes: None,
                 stored_bytes: 0,
                 maxmemory_bytes: None,

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 
 use rivermark_cluster::Topology;
 use rivermark_inspect::status::{ClusterStatus, Finding, Health, ReplicaReport, ShardStatus};
+use rivermark_output::human;
 use rivermark_types::{ShardId, versions};
 use rivermark_wire::peer::{LostFile, NodeStatus, OtherCluster};
 
@@ -106,15 +107,29 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
         shards => format!("shards {} refuse writes", shards.join(", ")),
     };
     let (cause, remedy) = if lacks_memory {
-        ("is low on memory", "give its machine or container more memory")
+        ("is low on memory", "give its machine or container more memory".to_owned())
     } else if is_short {
-        ("has a nearly full disk", "enlarge the disk, or raise `maxdisk` if it is set")
+        ("has a nearly full disk", disk_remedy(node))
     } else {
-        ("has reached maxmemory", "raise `maxmemory` on every node")
+        ("has reached maxmemory", "raise `maxmemory` on every node".to_owned())
     };
     let value_bytes = shards.iter().flat_map(|shard| shard.values.values()).map(|totals| totals.bytes).sum();
     let advice = format!("{}, or {remedy}", super::values::what_to_delete(value_bytes));
     Some(Finding::new("writes-refused", format!("node {id} {cause}, so {effect}"), advice).on(id))
+}
+
+fn disk_remedy(node: &NodeStatus) -> String {
+    const MIB: u64 = 1 << 20;
+    let storage = node.storage.unwrap_or_default();
+    // Earlier releases do not report it.
+    if storage.disk_missing_bytes == 0 {
+        return "enlarge the disk, or raise `maxdisk` if it is set".to_owned();
+    }
+    let missing = storage.disk_missing_bytes.div_ceil(MIB);
+    let snapshot = human::bytes(storage.next_snapshot_bytes);
+    format!(
+        "enlarge the disk, or raise `maxdisk` if it is set, by {missing} MiB. Its next snapshot takes {snapshot}"
+    )
 }
 
 fn check_node(status: &ClusterStatus, node: &NodeStatus) -> Vec<Finding> {

@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::health::absences::AbsenceTracker;
 use crate::health::assembly::{all_routers, assemble};
+use crate::health::certificates::CertificateCheck;
 use crate::health::checks::clients::{self, ClientHints};
 use crate::health::checks::passwords::{ConfiguredPasswords, is_default_open};
 use crate::health::checks::{copies, pressure_findings};
@@ -41,7 +42,7 @@ use crate::health::replica_report::replica_to_wire;
 use crate::health::routers::Routers;
 use crate::health::standby;
 use crate::health::status::LocalNodeInfo;
-use crate::health::workload::shard_loads;
+use crate::health::workload::{is_saturated, shard_loads};
 
 const LOG_TARGET: &str = "rivermark_server::health::monitor";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,7 +53,7 @@ pub struct HealthMonitor {
     pub(crate) cluster: Arc<ClusterHandle>,
     clients: Arc<Clients>,
     telemetry: Arc<Telemetry>,
-    certificates: Option<Arc<Certificates>>,
+    pub certificates: Option<Arc<CertificateCheck>>,
     passwords: Mutex<ConfiguredPasswords>,
     pub client_hints: ClientHints,
     /// What this node's clients did between the last two checks.
@@ -87,6 +88,7 @@ impl HealthMonitor {
     ) -> Self {
         let health = HealthHistory::default();
         let routers = Routers::default();
+        let certificates = certificates.map(|it| Arc::new(CertificateCheck::new(it, Arc::clone(&cluster))));
         Self {
             config,
             cluster,
@@ -146,10 +148,15 @@ impl HealthMonitor {
     fn sample_load(&self, elapsed: Duration) {
         let topology = self.cluster.topology();
         let writes = self.telemetry.slot_load.take();
+        let replicas = self.cluster.raft.replicas();
+        let saturated = replicas
+            .iter()
+            .filter(|replica| is_saturated(replica.take_busy_time(), elapsed) && replica.is_leader());
         *self.sampled.lock() = wire::Workload {
             shards: shard_loads(&writes, elapsed, |slot| topology.shard_of(slot).map(ShardId::get)),
             avoidable_waits_per_second: self.telemetry.take_avoidable_waits() / elapsed.as_secs().max(1),
             cross_shard_waits_per_second: self.telemetry.take_cross_shard_waits() / elapsed.as_secs().max(1),
+            saturated_shards: saturated.map(|replica| replica.shard().get()).collect(),
             ..wire::Workload::default()
         };
     }
@@ -260,14 +267,7 @@ impl HealthMonitor {
         let unverified = self.cluster.raft.unverified_shards();
         let mut findings: Vec<_> =
             unverified.iter().map(|(shard, reason)| copies::unverified(*shard, reason)).collect();
-        if let Some(Err(error)) = self.certificates.as_ref().map(|certificates| certificates.check()) {
-            let what = format!("new TLS connections to node {} fail: {error}", self.cluster.id());
-            findings.push(Finding::new(
-                "certificate",
-                what,
-                "replace its certificate before you restart any node",
-            ));
-        }
+        findings.extend(self.certificates.iter().flat_map(|check| check.findings()));
         findings
     }
 

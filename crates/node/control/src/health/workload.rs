@@ -55,6 +55,12 @@ fn latest_colocation(workloads: &[&Workload]) -> Option<ColocatedKeys> {
     Some(ColocatedKeys { node: latest.node.unwrap_or(node), age_ms: latest.age_ms, names })
 }
 
+/// A shard applies its writes and runs its scripts one after the other. One that runs scripts also waits for each commit, and so is
+/// never busy all the time.
+pub(super) fn is_saturated(busy: Duration, elapsed: Duration) -> bool {
+    elapsed >= Duration::from_secs(1) && busy >= elapsed * 7 / 10
+}
+
 /// Reduces the writes that were counted during `elapsed` to a rate and the busiest slot for each shard.
 pub(super) fn shard_loads(
     writes: &[(Slot, u64)],

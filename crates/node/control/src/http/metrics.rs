@@ -99,6 +99,7 @@ fn storage(node: &Node, out: &mut Exposition) {
         ("rivermark_history_fetched_bytes_total", history.fetched_bytes),
         ("rivermark_disk_used_bytes", disk.disk_used_bytes),
         ("rivermark_disk_reserve_bytes", disk.disk_reserve_bytes),
+        ("rivermark_next_snapshot_bytes", disk.next_snapshot_bytes),
         ("rivermark_disk_short", disk.is_disk_short.into()),
     ] {
         out.add(name, &[], value);
@@ -117,6 +118,7 @@ fn process(node: &Node, out: &mut Exposition) {
     out.add("rivermark_build_info", &[("version", VERSION)], 1);
     out.add("rivermark_uptime_seconds", &[], node.lifetime.started.elapsed().as_secs_f64());
     out.add("rivermark_resident_memory_bytes", &[], rivermark_server::process::usage::resident_bytes());
+    out.add("rivermark_retained_memory_bytes", &[], node.memory.retained_bytes());
     out.add("rivermark_connections", &[], node.clients.count());
     out.add("rivermark_connections_blocked", &[], node.clients.blocked());
     out.add("rivermark_client_output_buffer_bytes", &[], node.clients.reply_budget.held_bytes());

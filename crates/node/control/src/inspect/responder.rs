@@ -145,6 +145,9 @@ impl Responder {
         let leads =
             leads && matches!(timeout(CONFIRMATION_TIMEOUT, replica.read_barrier()).await, Ok(Ok(())));
         let status = replica.status();
+        if replica.load_epoch().is_none() {
+            return Err(Status::failed_precondition("has a replica that is loading a snapshot"));
+        }
         let is_intact = matches!(
             status.failure,
             None | Some(

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_audit::AuditEvent;
-use rivermark_cluster::{Adoption, Command};
+use rivermark_cluster::{Adoption, Command, GoalChange};
 use rivermark_config::GoalFile;
-use rivermark_raft::offload;
+use rivermark_raft::{CLOCK_DIFFERENCE_MAX_MS, offload};
 use rivermark_server::cluster::handle::ClusterHandle;
+use rivermark_types::NodeId;
+use rivermark_wire::peer::NodeStatus;
 
 use crate::node::Node;
 
@@ -53,7 +55,17 @@ async fn adopt(
     if let Some(other) = responses.values().flatten().find(|other| Some(&other.configured_goal) != own) {
         return Err(format!("that of node {} is different", other.id));
     }
+    let has_wrong_clock = |node: &&NodeStatus| node.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
+    let wrong_clocks =
+        responses.values().flatten().filter(has_wrong_clock).map(|node| NodeId::new(node.id)).collect();
     for request in changes {
+        if let GoalChange::Replicate(replication) = request.change
+            && cluster.topology().may_follow_clocks_of(&wrong_clocks, replication)
+        {
+            return Err(
+                "a lower replication could leave a shard to a wrong clock, which the status names".to_owned()
+            );
+        }
         let event = AuditEvent::new(b"goal file", None, "cluster goal", request.to_string().as_bytes());
         let result = change(cluster, Command::for_goal(&cluster.topology(), request)).await;
         event.finish(result.as_ref().err().map(String::as_str));

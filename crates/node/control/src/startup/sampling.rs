@@ -112,6 +112,7 @@ pub async fn sample_usage(node: Arc<Node>) {
             memory_resident_bytes: usage::resident_bytes(),
             memory_limit_bytes: usage::real_memory().map(|memory| memory.limit_bytes),
             stored_bytes: node.memory.stored_bytes(),
+            memory_retained_bytes: node.memory.retained_bytes(),
             maxmemory_bytes: Some(node.config.maxmemory.get()).filter(|max| *max > 0),
             cpu_millicores: millicores(used.saturating_sub(before), elapsed),
             cpu_limit_millicores: cpu_limit::millicores(),

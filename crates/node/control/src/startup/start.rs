@@ -145,6 +145,9 @@ pub fn start_on(
             }
             services.spawn(certificates.follow(node.lifetime.stopping.clone()));
         }
+        if let Some(check) = &node.health_monitor.certificates {
+            services.spawn(Arc::clone(check).run(node.lifetime.stopping.clone()));
+        }
         tracing::info!(target: LOG_TARGET,
             node = %node.cluster.id(),
             resp = node.config.resp_listen().map(tracing::field::display),

@@ -41,12 +41,13 @@ enum Section {
     ErrorStats,
     LatencyStats,
     Cluster,
+    Time,
     Keyspace,
 }
 
 /// The sections in the order of Redis, each with its title and the forms that show it. Clients ask for a section by its title, in
 /// any case.
-const SECTIONS: [(Section, &str, Inclusion); 14] = [
+const SECTIONS: [(Section, &str, Inclusion); 15] = [
     (Section::Server, "Server", Inclusion::Always),
     (Section::Clients, "Clients", Inclusion::Always),
     (Section::Memory, "Memory", Inclusion::Always),
@@ -59,6 +60,7 @@ const SECTIONS: [(Section, &str, Inclusion); 14] = [
     (Section::ErrorStats, "Errorstats", Inclusion::Always),
     (Section::LatencyStats, "Latencystats", Inclusion::InAll),
     (Section::Cluster, "Cluster", Inclusion::Always),
+    (Section::Time, "Time", Inclusion::InAll),
     (Section::History, "History", Inclusion::Always),
     (Section::Keyspace, "Keyspace", Inclusion::Always),
 ];
@@ -116,6 +118,7 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         Section::ErrorStats => commands::error_stats(&node.telemetry.stats),
         Section::LatencyStats => commands::latency_stats(&node.telemetry.stats),
         Section::Cluster => cluster::health(node.health.summary()),
+        Section::Time => cluster::time(&node.health.times_ahead().await),
         Section::Keyspace => cluster::keyspace(&node.shards, node.config.redis_version.0).await,
         // There are no modules.
         Section::Modules => Vec::new(),

@@ -1,6 +1,6 @@
 //! The limit of the disk: `maxdisk`, or the file system.
 //!
-//! A node keeps a reserve for its log and for collecting garbage. While less than that is left, it puts a hold on every shard
+//! A node keeps a reserve for its log, for collecting garbage and for its next snapshot. While less than that is left, it puts a hold on every shard
 //! that it has a replica of, and rejects writes from its own clients, as it does for [memory](super::memory_limit).
 //!
 //! A file system that is mostly filled by others has a smaller reserve. The node then stops writes only if a shard would otherwise
@@ -16,6 +16,7 @@ use futures_util::future::join_all;
 use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
 use rivermark_config::Config;
+use rivermark_fs::SpaceBudget;
 use rivermark_raft::{DiskPressure, DiskUsage};
 use rivermark_types::NodeId;
 use rivermark_wire::peer::StorageStatus;
@@ -93,7 +94,10 @@ impl DiskLimit {
         let space = Space::of(&usage, history.fresh_bytes, maxdisk, self.is_short());
         // Writes take no space on a node without stream shards.
         let is_low = space.is_short && !replicas.is_empty();
-        raft.set_disk_pressure(if is_low { space.pressure() } else { DiskPressure::None });
+        raft.set_disk_pressure(
+            if is_low { space.pressure() } else { DiskPressure::None },
+            space.room().unwrap_or(u64::MAX),
+        );
         let is_short = is_low && (!space.is_shared || endangers_quorum(cluster, health).await);
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
             let what = if is_short { "is nearly full: rejecting writes" } else { "has enough space again" };
@@ -115,6 +119,12 @@ impl DiskLimit {
                 space.room().and_then(|room| growth.seconds_for(room))
             },
             is_disk_short: is_short,
+            next_snapshot_bytes: usage.next_snapshot_bytes,
+            disk_missing_bytes: if is_short {
+                missing_bytes(&usage, history.fresh_bytes, maxdisk)
+            } else {
+                0
+            },
         };
         if is_short {
             let hold = || vec![Command::Bound(Bound::DiskHoldMs(HOLD_MS))];
@@ -169,28 +179,32 @@ impl Space {
     fn of(usage: &DiskUsage, fresh: u64, maxdisk: u64, was_short: bool) -> Self {
         let own = usage.log_bytes + usage.snapshot_bytes + usage.history_bytes;
         let used = own + fresh;
-        let within = |limit: u64, size: u64, is_shared: bool| {
-            let reserve = if is_shared {
-                SHARED_RESERVE.min(size / 4)
-            } else {
-                (size / 20).clamp(GIB, 16 * GIB).min(size / 3)
-            };
-            // Otherwise each small file that is collected would start and stop the producers.
-            let margin = if was_short { reserve / 16 } else { 0 };
-            Self {
-                used,
-                limit: Some(limit),
-                reserve,
-                is_short: limit.saturating_sub(used) < reserve + margin || limit < used,
-                is_shared,
-            }
+        let within = |limit: u64, reserve: u64, margin: u64, is_shared: bool| Self {
+            used,
+            limit: Some(limit),
+            reserve,
+            // Without the margin, each small file that is collected would start and stop the producers.
+            is_short: limit.saturating_sub(used) < reserve + if was_short { margin } else { 0 }
+                || limit < used,
+            is_shared,
         };
         let of_file_system =
             (usage.total_bytes != u64::MAX && usage.available_bytes != u64::MAX).then(|| {
-                let is_shared = used < usage.total_bytes.saturating_sub(usage.available_bytes) / 2;
-                within(own.saturating_add(usage.available_bytes), usage.total_bytes, is_shared)
+                let others = usage.total_bytes.saturating_sub(usage.available_bytes + usage.transient_bytes);
+                let is_shared = used < others / 2;
+                let least = least_reserve(usage.total_bytes, is_shared);
+                let for_snapshot = SpaceBudget::needed_for(usage.next_snapshot_bytes);
+                let reserve = least.max(for_snapshot);
+                // That is what the reserve is for. The rest of it must stay free for the log.
+                let for_log = for_snapshot - usage.next_snapshot_bytes;
+                let transient = usage.transient_bytes.min(reserve - for_log);
+                within(own.saturating_add(usage.available_bytes) + transient, reserve, least / 16, is_shared)
             });
-        let limits = of_file_system.into_iter().chain((maxdisk > 0).then(|| within(maxdisk, maxdisk, false)));
+        // An unfinished snapshot does not count towards `maxdisk`.
+        let least = least_reserve(maxdisk, false);
+        let limits = of_file_system
+            .into_iter()
+            .chain((maxdisk > 0).then(|| within(maxdisk, least, least / 16, false)));
         let tightest =
             limits.min_by_key(|space| (!space.is_short, space.is_short && space.is_shared, space.room()));
         tightest.unwrap_or(Self { used, limit: None, reserve: 0, is_short: false, is_shared: false })
@@ -206,6 +220,31 @@ impl Space {
     fn room(&self) -> Option<u64> {
         Some(self.limit?.saturating_sub(self.used + self.reserve))
     }
+}
+
+fn least_reserve(size: u64, is_shared: bool) -> u64 {
+    if is_shared { SHARED_RESERVE.min(size / 4) } else { (size / 20).clamp(GIB, 16 * GIB).min(size / 3) }
+}
+
+/// By how much the disk, and `maxdisk` if it is set, must grow before a node that is short accepts writes again. The reserve grows
+/// with them.
+fn missing_bytes(usage: &DiskUsage, fresh: u64, maxdisk: u64) -> u64 {
+    let is_short_with = |more: u64| {
+        let available_bytes = usage.available_bytes.saturating_add(more);
+        let grown =
+            DiskUsage { available_bytes, total_bytes: usage.total_bytes.saturating_add(more), ..*usage };
+        Space::of(&grown, fresh, if maxdisk > 0 { maxdisk.saturating_add(more) } else { 0 }, true).is_short
+    };
+    let mut candidates = 0..1_u64 << 50;
+    while !candidates.is_empty() {
+        let middle = candidates.start.midpoint(candidates.end);
+        if is_short_with(middle) {
+            candidates.start = middle + 1;
+        } else {
+            candidates.end = middle;
+        }
+    }
+    candidates.start
 }
 
 /// Samples of the stored bytes.
@@ -243,6 +282,7 @@ mod tests {
             history_bytes: own * MIB / 4,
             available_bytes: (total - own - others) * MIB,
             total_bytes: total * MIB,
+            ..DiskUsage::default()
         }
     }
 
@@ -279,6 +319,35 @@ mod tests {
             let space = Space::of(&disk(40_000, own, others), fresh * MIB, maxdisk * MIB, was_short);
             assert_eq!((space.limit, space.is_short), (Some(expected.0 * MIB), expected.1), "{case}");
         }
+    }
+
+    #[test]
+    fn the_reserve_holds_the_next_snapshot_also_while_that_is_written() {
+        // The least reserve is 1,024 MiB.
+        for (case, snapshot, free, written, is_short) in [
+            ("a small snapshot changes nothing", 800, 1024, 0, false),
+            ("a large one just fits", 1400, 1528, 0, false),
+            ("it would not", 1400, 1527, 0, true),
+            ("it is almost written", 1400, 228, 1300, false),
+            ("the log has grown meanwhile", 1400, 227, 1300, true),
+            ("two at once leave the log no room", 1400, 127, 2000, true),
+        ] {
+            let usage = DiskUsage {
+                next_snapshot_bytes: snapshot * MIB,
+                transient_bytes: written * MIB,
+                ..disk(6000, 6000 - free - written, written)
+            };
+            assert_eq!(Space::of(&usage, 0, 0, false).is_short, is_short, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_missing_space_is_just_enough_to_accept_writes_again() {
+        let usage = DiskUsage { next_snapshot_bytes: 1400 * MIB, ..disk(4381, 3320, 0) };
+        assert_eq!(missing_bytes(&usage, 0, 0), (1400 + 128 + 64 - 1061) * MIB);
+        let missing = missing_bytes(&disk(1 << 20, 1100, 0), 0, 1500 * MIB);
+        let is_short = |more| Space::of(&disk(1 << 20, 1100, 0), 0, 1500 * MIB + more, true).is_short;
+        assert_eq!([missing - MIB, missing].map(is_short), [true, false]);
     }
 
     #[test]

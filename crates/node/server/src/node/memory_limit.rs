@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
+use crate::node::retained_memory::{RetainedMemory, Sample};
 use crate::process::usage::{self, RealMemory};
 use crate::telemetry::Telemetry;
 
@@ -42,6 +43,7 @@ pub struct MemoryLimit {
     config: Arc<Config>,
     default_history_memory: u64,
     stored: AtomicU64,
+    retained: AtomicU64,
     is_short: AtomicBool,
     /// Locked for a whole round, so that an earlier round cannot undo a later one.
     detector: Mutex<LowMemoryDetector>,
@@ -53,6 +55,7 @@ impl MemoryLimit {
             config,
             default_history_memory,
             stored: AtomicU64::new(0),
+            retained: AtomicU64::new(0),
             is_short: AtomicBool::new(false),
             detector: Mutex::default(),
         }
@@ -61,6 +64,11 @@ impl MemoryLimit {
     /// What the replicas of this node stored a moment ago.
     pub fn stored_bytes(&self) -> u64 {
         self.stored.load(Ordering::Relaxed)
+    }
+
+    /// What snapshots and backups kept alive a moment ago.
+    pub fn retained_bytes(&self) -> u64 {
+        self.retained.load(Ordering::Relaxed)
     }
 
     /// Whether the machine or container is low on memory.
@@ -192,6 +200,23 @@ impl MemoryLimit {
         let droppable = entries.saturating_sub(HISTORY_MEMORY_MIN);
         let real = if resident >= GUARDED_BYTES_MIN { real } else { None };
         let real = real.map(|real| RealMemory { available_bytes: real.available_bytes + droppable, ..real });
+        let images = cluster.raft.images();
+        let retained = &mut detector.retained;
+        match real {
+            Some(_) => {
+                let overhead = usage::anonymous_bytes().cast_signed() - resident.cast_signed();
+                retained.note(Sample { at: Instant::now(), has_images: images.any(), overhead });
+            }
+            None => *retained = RetainedMemory::default(),
+        }
+        self.retained.store(retained.bytes(), Ordering::Relaxed);
+        images.set_over_limit(
+            real.is_some_and(|real| retained.is_over_limit(real.available_bytes, reserve(&real))),
+        );
+        let real = real.map(|real| RealMemory {
+            available_bytes: real.available_bytes + retained.reusable(reserve(&real)),
+            ..real
+        });
         let is_short = detector.is_short(real.as_ref(), resident.saturating_sub(droppable));
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
             let what =
@@ -254,6 +279,7 @@ fn bound_update(max: u64, stored: u64, own: u64, current: Option<u64>) -> Option
 struct LowMemoryDetector {
     /// The bytes of streams in memory at the time that available memory fell below the reserve.
     resident_at_onset: Option<u64>,
+    retained: RetainedMemory,
 }
 
 impl LowMemoryDetector {

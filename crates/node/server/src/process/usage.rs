@@ -12,6 +12,11 @@ pub fn resident_bytes() -> u64 {
     bytes_of("/proc/self/status", "VmRSS:")
 }
 
+/// The resident memory without mapped files.
+pub fn anonymous_bytes() -> u64 {
+    bytes_of("/proc/self/status", "RssAnon:")
+}
+
 pub fn peak_bytes() -> u64 {
     bytes_of("/proc/self/status", "VmHWM:")
 }

@@ -32,6 +32,12 @@ impl Colocation {
         }
     }
 
+    /// For a command in a script that needs all keys. Its name stands for both keys.
+    pub fn record_keyspace(&self, command: &str) {
+        self.state.lock().record_names([command.as_bytes(); 2], Instant::now());
+        self.noticed.notify_one();
+    }
+
     /// Since the process started.
     pub fn commands(&self) -> u64 {
         self.state.lock().commands
@@ -49,13 +55,17 @@ impl State {
         if keys[0].slot() == keys[1].slot() {
             return false;
         }
+        self.record_names(keys.map(|key| &key.name()[..]), now);
+        true
+    }
+
+    fn record_names(&mut self, names: [&[u8]; 2], now: Instant) {
         self.commands += 1;
         self.at = Some(now);
-        for (name, key) in self.names.iter_mut().zip(keys) {
-            name.clear();
-            name.extend_from_slice(&key.name()[..key.name().len().min(NAME_BYTES_MAX)]);
+        for (kept, name) in self.names.iter_mut().zip(names) {
+            kept.clear();
+            kept.extend_from_slice(&name[..name.len().min(NAME_BYTES_MAX)]);
         }
-        true
     }
 
     fn latest(&self, now: Instant) -> Option<(Duration, [Vec<u8>; 2])> {

@@ -336,6 +336,16 @@ impl AdminClient {
         )
     }
 
+    /// The time of a node's own clock, and how far that is ahead of the other nodes' as far as it has last known them. `None` if the
+    /// node does not respond.
+    pub async fn read_clock(&self, node: NodeId) -> Option<(UnixMillis, i64)> {
+        let request = wire::InspectReplicaRequest { target: Some(self.target(ShardId::METADATA, node)) };
+        let mut client = RaftClient::new(self.channel(node)?);
+        let response = timeout(RESET_TIMEOUT, client.inspect_replica(request)).await.ok()?.ok()?.into_inner();
+        let time = if response.own_ms == 0 { response.now_ms } else { response.own_ms };
+        Some((UnixMillis::new(time), response.clock_ahead_ms))
+    }
+
     /// Returns once the survivor is about to lead.
     ///
     /// # Errors

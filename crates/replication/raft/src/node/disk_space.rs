@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
+use crate::node::hosted::HostedReplicas;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A log that has not grown by [`QUIET_BYTES_MAX`] for this long does not need spare segments.
@@ -19,18 +20,26 @@ const QUIET_BYTES_MAX: u64 = 1 << 20;
 const MEASURE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Four segments of the log.
 const EXHAUSTED_BELOW_BYTES: u64 = 256 << 20;
+/// With less room, spare segments must not be the reason why writes are refused.
+const TIGHT_BELOW_BYTES: u64 = 128 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     pub log_bytes: u64,
     pub snapshot_bytes: u64,
     pub history_bytes: u64,
+    /// The predicted size of the largest snapshot that would be taken now.
+    pub next_snapshot_bytes: u64,
+    /// Snapshots that are being written or received, or were replaced while they are sent. Their space comes back by itself, and
+    /// is in no other field.
+    pub transient_bytes: u64,
     /// The free space of the file system; `u64::MAX` if it is not known.
     pub available_bytes: u64,
     pub total_bytes: u64,
 }
 
-pub(crate) async fn usage(directory: &Arc<DataDirectory>) -> DiskUsage {
+pub(crate) async fn usage(directory: &Arc<DataDirectory>, hosted: &HostedReplicas) -> DiskUsage {
+    let before = transient_bytes(directory, hosted);
     if !directory.space.is_measuring.swap(true, Ordering::AcqRel) {
         let directory = Arc::clone(directory);
         let measure = offload(move || {
@@ -50,9 +59,24 @@ pub(crate) async fn usage(directory: &Arc<DataDirectory>) -> DiskUsage {
         log_bytes: directory.log.as_ref().map_or(0, |log| log.disk_bytes()),
         snapshot_bytes: history.running().iter().map(|replica| replica.snapshot().bytes).sum(),
         history_bytes: history.store.usage().1,
+        next_snapshot_bytes: history
+            .running()
+            .iter()
+            .map(|it| it.snapshot_pressure().next_bytes)
+            .max()
+            .unwrap_or(0),
+        // A snapshot may have grown or ended while the file system was measured.
+        transient_bytes: before.max(transient_bytes(directory, hosted)),
         available_bytes,
         total_bytes,
     }
+}
+
+fn transient_bytes(directory: &DataDirectory, hosted: &HostedReplicas) -> u64 {
+    let replicas = hosted.all();
+    let sent =
+        replicas.iter().map(|it| it.network.snapshot_transfers.bytes_before(it.history.snapshot().index));
+    directory.snapshots.unfinished_bytes() + sent.sum::<u64>()
 }
 
 /// Frees spare log segments, and the history of shards that have left this node, until the node stops.
@@ -74,8 +98,9 @@ pub(crate) async fn reclaim(
             written = counters.bytes_written;
             written_at = Instant::now();
         }
+        let is_disk_tight = history.is_disk_short() || history.disk_room() < TIGHT_BELOW_BYTES;
         let releases_spares =
-            counters.spare_segments > 0 && (history.is_disk_short() || written_at.elapsed() >= QUIET_AFTER);
+            counters.spare_segments > 0 && (is_disk_tight || written_at.elapsed() >= QUIET_AFTER);
         let mut departed = history.store.shards();
         let topology = view.topology();
         departed.retain(|files| {

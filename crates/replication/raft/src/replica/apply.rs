@@ -37,9 +37,11 @@ use rivermark_tiering::{
     Amender, CopyingBlobs, EntryBlobs, InheritedDamage, LoggedAttach, MachineCell, ReplicaHistory,
 };
 use rivermark_types::{ReplicaId, SessionId, ShardId, Term, UnixMillis};
+use tokio::time::Instant;
 
 use crate::replica::leadership::Leadership;
-use crate::replica::snapshot::{self, Installed, SnapshotBuilder, SnapshotData};
+use crate::replica::snapshot::building::SnapshotBuilder;
+use crate::replica::snapshot::{self, Installed, SnapshotData};
 use crate::replica::{convert, mutant_faults};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -361,11 +363,13 @@ impl RaftStateMachine<TypeConfig> for Applier {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             let log_id = entry.log_id;
+            let began = Instant::now();
             self.apply_entry(entry, responder).await.inspect_err(|error| {
                 if !self.history.is_awaiting() {
                     tracing::error!(shard = %self.shard, %log_id, %error, "cannot apply a committed log entry");
                 }
             })?;
+            self.cell.busy_us.fetch_add(began.elapsed().as_micros() as u64, Ordering::Relaxed);
             self.cell.awaits_write_out.store(true, Ordering::Relaxed);
             self.history.admit().await;
             self.cell.awaits_write_out.store(false, Ordering::Relaxed);
@@ -382,7 +386,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let fork = self.cell.read(StateMachine::fork);
         let garbage = self.history.begin_snapshot(fork.last_blob());
-        let fork = Some(fork);
+        let fork = Some((fork, self.history.hold_image()));
         self.cell.note_snapshot();
         let snapshots = self.snapshots.clone();
         let log = self.log.clone();
@@ -395,11 +399,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
             meta.last_log_id.map(|id| id.index) >= self.last_applied.map(|id| id.index),
             "a snapshot undoes no log entry"
         );
-        let Installed { machine, roots, bytes, fill } = snapshot::install(self.cell.kind, data).await?;
+        let keeps_former = mutants::is_on(Mutant::HalfSnapshot) && self.shard != ShardId::METADATA;
+        let former = keeps_former.then(|| self.cell.read(StateMachine::fork));
+        let Installed { machine, roots, bytes, fill } =
+            snapshot::install(self.cell.kind, &self.history, data).await?;
         let stamp = machine.greatest_stamp();
-        if !mutants::is_on(Mutant::HalfSnapshot) || self.shard == ShardId::METADATA {
-            self.cell.replace(machine);
-        }
+        self.cell.replace(former.unwrap_or(machine));
         self.cell.read(|machine| self.history.observe(machine));
         self.amender.reset();
         self.history.remove_copies(meta.last_log_id.map_or(0, |id| id.index)).await;

@@ -339,7 +339,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 "the snapshot was superseded",
             ))));
         };
-        let transfer = self.network.snapshot_transfers.begin(self.peer, data.bytes() + history_bytes);
+        let transfer = self.network.snapshot_transfers.begin(self.peer, &data, history_bytes);
         let mut client = self.bulk()?;
         tracing::info!(shard = %self.network.shard, peer = %self.peer, bytes = data.bytes(), "sending snapshot");
         let reading = spawn(send_parts(header, data, parts, transfer.sent()));

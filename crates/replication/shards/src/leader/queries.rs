@@ -41,7 +41,12 @@ pub(crate) async fn answer(
     counters: &Counters,
 ) -> QueryAnswer {
     let (planned, asked) = split_slot_epoch(queries);
+    let epoch = replica.load_epoch();
     let answer = answer_with_watermarks(replica, asked, stamp, effort, counters).await;
+    // The replica has fallen behind since the read began.
+    if epoch.is_none() || replica.load_epoch() != epoch {
+        return Err(Refusal::Overloaded);
+    }
     if replica.with_machine(Machine::slot_epoch) == planned || mutants::is_on(Mutant::IgnoreSlotEpoch) {
         return answer;
     }

@@ -8,9 +8,10 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use rivermark_fs::{SharedFileSystem, remove_with_files};
+use rivermark_fs::{SharedFileSystem, SpaceBudget, remove_with_files};
 use rivermark_types::limits::SNAPSHOT_META_BYTES_MAX;
 use rivermark_types::{LogIndex, ShardId};
 
@@ -33,6 +34,7 @@ struct Inner {
     fs: SharedFileSystem,
     directory: PathBuf,
     shards: Mutex<BTreeMap<ShardId, ShardFiles>>,
+    unfinished_bytes: AtomicU64,
 }
 
 /// The files in a shard's directory.
@@ -64,7 +66,12 @@ impl SnapshotStore {
                 }
             }
         }
-        Ok(Self(Arc::new(Inner { fs, directory, shards: Mutex::new(shards) })))
+        Ok(Self(Arc::new(Inner {
+            fs,
+            directory,
+            shards: Mutex::new(shards),
+            unfinished_bytes: AtomicU64::new(0),
+        })))
     }
 
     /// Begins a snapshot of `shard` that contains the effects of the commands up to `covered`. `meta` is
@@ -103,6 +110,21 @@ impl SnapshotStore {
         let Some(rank) = shards.get(&shard).and_then(|files| files.finished.last()) else { return Ok(None) };
         let identity = FileIdentity { shard, rank: *rank };
         Snapshot::open(&*self.0.fs, &self.path(identity), identity).map(Some)
+    }
+
+    /// The size of the largest snapshot that fits on the disk now.
+    pub fn room(&self) -> u64 {
+        SpaceBudget::for_snapshot(&*self.0.fs, &self.0.directory).left()
+    }
+
+    /// The size of the files whose writers still exist. It does not wait for the disk.
+    pub fn unfinished_bytes(&self) -> u64 {
+        self.0.unfinished_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Replaces the size of one such file.
+    pub(super) fn count_unfinished(&self, before: u64, now: u64) {
+        self.0.unfinished_bytes.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// The shards that have a snapshot.

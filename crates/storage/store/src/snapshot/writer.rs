@@ -73,7 +73,7 @@ impl SnapshotWriter {
         let offset = header.len() as u64;
         let syncer = IncrementalSync::default();
         let progress = Progress::Writing;
-        let budget = SpaceBudget::measure(&**store.fs(), &temporary);
+        let budget = SpaceBudget::for_snapshot(&**store.fs(), &temporary);
         let mut writer = Self { store, file, temporary, identity, offset, footer, syncer, budget, progress };
         writer.write(&mut [IoSlice::new(&header)], 0)?;
         Ok(writer)
@@ -91,6 +91,7 @@ impl SnapshotWriter {
         self.write(&mut [IoSlice::new(&prefix), IoSlice::new(chunk)], self.offset)?;
         self.offset += (CHUNK_PREFIX_LENGTH + chunk.len()) as u64;
         self.footer.chunk_count += 1;
+        self.store.count_unfinished(self.bytes(), self.bytes() + chunk.len() as u64);
         self.footer.content_bytes += chunk.len() as u64;
         self.footer.chunks_crc = fold_crc(self.footer.chunks_crc, crc);
         Ok(())
@@ -162,6 +163,7 @@ impl Drop for SnapshotWriter {
         {
             tracing::warn!(path = %self.temporary.display(), %error, "could not remove an unfinished snapshot");
         }
+        self.store.count_unfinished(self.bytes(), 0);
     }
 }
 

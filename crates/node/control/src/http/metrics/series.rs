@@ -26,6 +26,10 @@ pub const SERIES: &[Series] = &[
     gauge("rivermark_build_info", "Always 1; the version is in the label."),
     gauge("rivermark_uptime_seconds", "Seconds since the process started."),
     gauge("rivermark_resident_memory_bytes", "Resident memory of the process, as reported by the kernel."),
+    gauge(
+        "rivermark_retained_memory_bytes",
+        "Overwritten and deleted data that running snapshots and backups keep in memory.",
+    ),
     gauge("rivermark_connections", "Open client connections."),
     gauge("rivermark_connections_blocked", "Client connections waiting in a blocking read."),
     counter("rivermark_connections_total", "Client connections accepted."),
@@ -158,6 +162,10 @@ pub const SERIES: &[Series] = &[
         "How large the data directory may become: maxdisk, or what its file system leaves.",
     ),
     gauge("rivermark_disk_reserve_bytes", "Writes are refused while less than this is left of the limit."),
+    gauge(
+        "rivermark_next_snapshot_bytes",
+        "Predicted size of the largest snapshot that the node would take now.",
+    ),
     gauge(
         "rivermark_disk_full_in_seconds",
         "Time until the reserve is reached at the rate of the last hour; missing unless the data grows.",

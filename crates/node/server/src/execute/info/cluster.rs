@@ -1,8 +1,11 @@
-//! The sections about the whole cluster: replication, cluster and keyspace.
+//! The sections about the whole cluster: replication, cluster, time and keyspace.
+
+use std::collections::BTreeMap;
 
 use rivermark_commands::outcome::DatabaseCount;
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::RedisVersion;
+use rivermark_types::ShardId;
 
 use super::{Lines, lines};
 use crate::cluster::handle::ClusterHandle;
@@ -40,6 +43,16 @@ pub(super) fn health(summary: Option<HealthSummary>) -> Lines {
         (format!("cluster_finding{number}"), what)
     }));
     section
+}
+
+/// The shard whose time is furthest ahead of the clocks, if there is one. TIME does not show that.
+pub(super) fn time(ahead: &BTreeMap<ShardId, u64>) -> Lines {
+    match ahead.iter().max_by_key(|(_, ms)| **ms) {
+        Some((shard, ms)) => {
+            lines([("time_ahead_ms", ms.to_string()), ("time_ahead_shard", shard.to_string())])
+        }
+        None => lines([("time_ahead_ms", "0".to_owned())]),
+    }
 }
 
 /// Counts the keys of all shards. Empty while a shard cannot be reached, because INFO must answer even then.

@@ -95,6 +95,7 @@ pub(super) fn memory(node: &Node) -> Lines {
         ("used_memory_human", human(resident)),
         ("used_memory_rss", resident.to_string()),
         ("used_memory_rss_human", human(resident)),
+        ("used_memory_retained", node.memory.retained_bytes().to_string()),
         ("used_memory_peak", peak.to_string()),
         ("used_memory_peak_human", human(peak)),
         ("used_memory_peak_perc", format!("{:.2}%", 100.0 * resident as f64 / peak.max(1) as f64)),
@@ -164,6 +165,7 @@ pub(super) fn history(config: &Config, cluster: &ClusterHandle, storage: &Storag
         ("disk_used_bytes", storage.disk_used_bytes.to_string()),
         ("disk_limit_bytes", optional(storage.disk_limit_bytes)),
         ("disk_reserve_bytes", storage.disk_reserve_bytes.to_string()),
+        ("next_snapshot_bytes", storage.next_snapshot_bytes.to_string()),
         ("disk_full_in_seconds", optional(storage.disk_full_in_seconds)),
         ("disk_short", u8::from(storage.is_disk_short).to_string()),
     ])

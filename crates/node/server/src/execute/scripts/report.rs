@@ -12,6 +12,9 @@ use crate::clients::access::{Context, audit};
 use crate::node::Node;
 use crate::telemetry::slow_log::SlowLogArgs;
 
+/// A script may call these only while its shard has all slots.
+const KEYSPACE_COMMANDS: [&str; 6] = ["KEYS", "SCAN", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL"];
+
 /// Takes the reports out of the outcomes of scripts, and returns the messages to publish.
 pub fn take<'a>(
     node: &Node,
@@ -36,6 +39,11 @@ fn record(node: &Node, client: &Client, report: &ScriptReport) {
             let each = Duration::from_micros(count.micros / count.calls.max(1));
             telemetry.stats.command(spec, count.calls, count.failed, each);
             telemetry.stats.reject(spec, count.rejected);
+            if let Some(command) = KEYSPACE_COMMANDS.iter().find(|name| name.eq_ignore_ascii_case(spec.name))
+                && count.calls > count.failed
+            {
+                telemetry.colocation.record_keyspace(command);
+            }
         } else if let Some(name) = table::find_absent(&count.name) {
             telemetry.stats.refuse_absent(name, count.rejected);
         }

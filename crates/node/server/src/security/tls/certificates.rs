@@ -4,15 +4,17 @@
 //! reported and change nothing. New connections get the new certificates, and open ones stay as they are.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rivermark_config::{AuthClients, Config};
 use rivermark_raft::offload;
+use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use tokio::signal::unix::{SignalKind, signal};
@@ -20,6 +22,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use super::error::TlsError;
+use super::name::server_name;
 use super::node_verifier::NodeVerifier;
 use super::pem::{Contents, Files, Material};
 use super::validity;
@@ -39,6 +42,8 @@ pub struct Certificates {
     current: RwLock<Current>,
     /// The latest error in the files, so that it is not logged at every check.
     last_error: Mutex<Option<String>>,
+    /// Whether two checks in a row have failed, so that the files are not just being replaced.
+    has_unusable_files: AtomicBool,
 }
 
 struct Current {
@@ -92,6 +97,7 @@ impl Certificates {
             has_plain_port: config.port != 0,
             current,
             last_error,
+            has_unusable_files: AtomicBool::new(false),
         })))
     }
 
@@ -116,6 +122,26 @@ impl Certificates {
     /// The certificate has expired or, with `tls-cluster`, the CA file does not trust it.
     pub fn check(&self) -> Result<(), TlsError> {
         self.current.read().check(&self.files)
+    }
+
+    /// Whether a node that connects to this address would accept the name in this node's certificate.
+    ///
+    /// # Errors
+    /// It would not.
+    pub fn check_name(&self, rpc_address: &str) -> Result<(), TlsError> {
+        let current = self.current.read();
+        let (Some(_), Ok(name)) = (&current.nodes, server_name(rpc_address)) else { return Ok(()) };
+        let verified =
+            ParsedCertificate::try_from(&current.chain[0]).and_then(|it| verify_server_name(&it, &name));
+        verified.map_err(|_| TlsError::WrongName {
+            path: self.files.certificate.clone(),
+            host: name.to_str().into_owned(),
+        })
+    }
+
+    /// Why the files are not in use. The node would read them again after a restart.
+    pub fn unusable_files(&self) -> Option<String> {
+        self.last_error.lock().clone().filter(|_| self.has_unusable_files.load(Ordering::Relaxed))
     }
 
     /// For connections of other nodes. `None` without `tls-cluster`.
@@ -169,7 +195,9 @@ impl Certificates {
     /// Files are often replaced one after the other, so those that do not match now may match at the next check.
     fn report(&self, is_requested: bool, outcome: Result<bool, TlsError>) {
         let last_error = outcome.as_ref().err().map(ToString::to_string);
-        let is_new_error = std::mem::replace(&mut *self.last_error.lock(), last_error.clone()) != last_error;
+        let before = std::mem::replace(&mut *self.last_error.lock(), last_error.clone());
+        let is_new_error = before != last_error;
+        self.has_unusable_files.store(before.is_some() && last_error.is_some(), Ordering::Relaxed);
         match outcome {
             Ok(true) => tracing::info!("reloaded the TLS certificates"),
             Ok(false) if is_requested => tracing::info!("the TLS certificates have not changed"),

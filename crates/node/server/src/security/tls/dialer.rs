@@ -12,10 +12,10 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rivermark_raft::{Connection, Dialer, TcpDialer};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
 use super::certificates::Certificates;
+use super::name::server_name;
 
 /// Uses the certificates that are active when it connects.
 pub struct TlsDialer {
@@ -56,16 +56,10 @@ impl Dialer for TlsDialer {
     }
 }
 
-async fn handshake(
+pub(super) async fn handshake(
     address: &str,
     connection: Connection,
     config: Arc<ClientConfig>,
 ) -> io::Result<Connection> {
-    let invalid = || {
-        let what = format!("{address}: not a valid TLS server name");
-        io::Error::new(io::ErrorKind::InvalidInput, what)
-    };
-    let (host, _) = address.rsplit_once(':').ok_or_else(invalid)?;
-    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|_| invalid())?;
-    Ok(Box::new(TlsConnector::from(config).connect(name, connection).await?))
+    Ok(Box::new(TlsConnector::from(config).connect(server_name(address)?, connection).await?))
 }

@@ -21,6 +21,8 @@ pub enum TlsError {
     /// A node with the same CA file would refuse the certificate.
     #[error("tls-cert-file {}: a node that trusts tls-ca-cert-file refuses it: {source}", .path.display())]
     Untrusted { path: PathBuf, source: rustls::Error },
+    #[error("tls-cert-file {}: its alternative names lack {host}, the host of this node's RPC address", .path.display())]
+    WrongName { path: PathBuf, host: String },
     /// The certificate of a CA is not acceptable.
     #[error("tls-ca-cert-file {}: {source}", .path.display())]
     Authority { path: PathBuf, source: rustls::Error },

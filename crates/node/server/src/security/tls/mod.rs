@@ -6,7 +6,9 @@ mod certificates;
 mod dialer;
 mod error;
 mod handshake;
+mod name;
 mod node_verifier;
+mod peer_check;
 mod pem;
 mod refusal;
 #[cfg(test)]
@@ -17,3 +19,4 @@ pub use certificates::Certificates;
 pub use dialer::TlsDialer;
 pub use error::TlsError;
 pub use handshake::{Handshakes, perform};
+pub use peer_check::PeerCheck;

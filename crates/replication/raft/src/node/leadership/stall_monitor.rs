@@ -150,7 +150,7 @@ fn describe(replica: &Replica, work: Work, hung: Option<&PendingOperation>) -> (
         (Work::Apply, None) if replica.history.is_awaiting() => {
             "a log entry needs data that this replica lacks".to_owned()
         }
-        (Work::WriteOut, None) => "entries are still being written to history files".to_owned(),
+        (Work::WriteOut, None) => "entries or a snapshot are still being written to free memory".to_owned(),
         (Work::Apply, None) => "a log entry or a snapshot is still being applied".to_owned(),
         (Work::Propose | Work::Commit, None) => "commands do not reach its log".to_owned(),
     };

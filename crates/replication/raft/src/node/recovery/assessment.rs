@@ -162,6 +162,7 @@ mod tests {
                 }),
                 acknowledged: (1..).zip(acknowledged).collect(),
                 now_ms: 1,
+                ..InspectReplicaResponse::default()
             });
             (NodeId::new(replica), response)
         };

@@ -65,6 +65,8 @@ impl Survivor {
             log,
             acknowledged: acknowledged.map(|(replica, index)| (replica.get(), index.get())).collect(),
             now_ms: self.clocks.now().get(),
+            own_ms: self.clocks.own_ms(),
+            clock_ahead_ms: self.clocks.last_known_ahead_ms(),
         }
     }
 

@@ -76,6 +76,7 @@ impl Replica {
         if !tokio::time::timeout(APPLY_TIMEOUT, applied).await.unwrap_or(false) {
             return Err(format!("log entry {index} was not applied within {} s", APPLY_TIMEOUT.as_secs()));
         }
+        let _held = self.history.hold_image();
         self.cell.checkpoints.digest(index).await
     }
 }

@@ -73,7 +73,8 @@ impl RunningScripts {
 
 impl Drop for RunningScripts {
     fn drop(&mut self) {
-        if let Some((_, kill_switch)) = self.0.running_scripts.lock().take() {
+        if let Some((since, kill_switch)) = self.0.running_scripts.lock().take() {
+            *self.0.script_time.lock() += since.elapsed();
             kill_switch.cancel();
         }
     }

@@ -67,6 +67,8 @@ pub(crate) struct ProposeQueue {
     pub(crate) checkpoint_gate: tokio::sync::RwLock<()>,
     /// Since when the scripts of a batch run. They have a limit of their own, so a leader that runs them is not stalled.
     pub(crate) running_scripts: Mutex<Option<(Instant, Arc<KillSwitch>)>>,
+    /// The time spent on scripts, until it is taken.
+    pub(crate) script_time: Mutex<Duration>,
 }
 
 #[derive(Default)]

@@ -1,7 +1,9 @@
 //! Receives snapshots that a leader sends.
 
+use std::io;
+
 use openraft::async_runtime::watch::WatchReceiver;
-use rivermark_store::{SnapshotStore, StoreError};
+use rivermark_store::{Chunks, SnapshotStore, StoreError};
 use rivermark_tasks::offload;
 use rivermark_tiering::Fetcher;
 use rivermark_tiering::free_disk_space;
@@ -10,7 +12,7 @@ use rivermark_wire::raft as wire;
 use tonic::{Status, Streaming};
 
 use crate::replica::Replica;
-use crate::replica::snapshot::{Received, restore};
+use crate::replica::snapshot::Received;
 use crate::type_config::{LogId, SnapshotMeta};
 
 /// Returns the next part, or `None` if the stream has ended or the part is empty.
@@ -63,15 +65,14 @@ pub(crate) async fn receive(
         return Err(Status::data_loss("chunks of a snapshot are missing"));
     }
     let kind = replica.cell.kind;
-    let restoring = offload(move || {
-        writer.verify(|chunks| restore(kind, chunks)).map(|(file, machine)| (machine.roots(), file, machine))
-    });
-    let (roots, file, machine) = restoring
+    let scan =
+        move |chunks: &mut Chunks| (kind.scan)(&mut chunks.map(|chunk| chunk.map_err(io::Error::from)));
+    let (file, roots) = offload(move || writer.verify(scan))
         .await
         .map_err(|error| Status::internal(error.to_string()))?
         .inspect_err(|error| replica.history.fail_unless_disk_full(error))?;
-    let fill = Fetcher::new(&replica.history).fill(roots, machine.last_attach(), sender).await?;
-    Ok(Received { file, machine, fill })
+    let fill = Fetcher::new(&replica.history).fill(roots.clone(), sender).await?;
+    Ok(Received { file, roots, fill })
 }
 
 /// Describes how a snapshot contradicts a replica's committed entries, if it does. The engine would stop the whole node

@@ -121,7 +121,16 @@ struct Policy {
 impl Policy {
     /// Whether a snapshot frees enough disk space, or saves a restart enough work, for what it costs.
     fn is_due(self, log: &LogStats, pressure: &SnapshotPressure) -> bool {
-        let SnapshotPressure { footprint, last_bytes, garbage, is_wanted, is_disk_short, .. } = *pressure;
+        let SnapshotPressure {
+            footprint,
+            last_bytes,
+            next_bytes,
+            garbage,
+            is_wanted,
+            is_disk_short,
+            disk_room,
+            ..
+        } = *pressure;
         if (is_wanted || pressure.has_new_attach) && log.applied.is_some() {
             return true;
         }
@@ -133,6 +142,15 @@ impl Policy {
         let for_fresh = (footprint.fresh / 2).min(self.log_bytes.saturating_mul(LEAST_FACTOR_MAX));
         let due = due_bytes(self.log_bytes, last_bytes, self.node);
         if uncovered >= due.max(for_fresh) || garbage >= due.max(footprint.fresh) || self.pins_others(log) {
+            return true;
+        }
+        // The log has taken half of its room. The other half is for the writes that arrive while the snapshot is written.
+        if uncovered >= disk_room.max(self.log_bytes / 4) {
+            return true;
+        }
+        // Whatever the snapshot costs, a deletion must give its space back.
+        let shrunk = last_bytes.saturating_sub(next_bytes);
+        if is_disk_short && shrunk > (next_bytes / SHRUNK_DIVISOR).max(self.log_bytes / IDLE_DIVISOR) {
             return true;
         }
         let least = last_bytes
@@ -218,6 +236,9 @@ const PINNED_FACTOR: u64 = 8;
 /// An idle shard takes no snapshot to free less than this fraction of `snapshot-log-mib`.
 const IDLE_DIVISOR: u64 = 64;
 
+/// On a disk that is short of space, a snapshot is replaced by one that is smaller by this fraction.
+const SHRUNK_DIVISOR: u64 = 64;
+
 /// Returns how many bytes of log are worth a snapshot, given the size of the last one.
 ///
 /// That is several times the size of the snapshot, so that snapshots add little to what the disk writes anyway. It is limited,
@@ -259,7 +280,14 @@ mod tests {
 
     fn pressure(stored: u64, last_bytes: u64, garbage: u64) -> SnapshotPressure {
         let footprint = rivermark_commands::Footprint { stored, cold: stored, ..Default::default() };
-        SnapshotPressure { footprint, last_bytes, garbage, ..SnapshotPressure::default() }
+        SnapshotPressure {
+            footprint,
+            last_bytes,
+            next_bytes: last_bytes,
+            garbage,
+            disk_room: u64::MAX,
+            ..SnapshotPressure::default()
+        }
     }
 
     #[test]
@@ -314,6 +342,21 @@ mod tests {
         assert_eq!([usual, short].map(|pressure| POLICY.is_due(&log, &pressure)), [false, true]);
         let covered = LogStats { snapshot: log.applied, ..log };
         assert_eq!([usual, short].map(|pressure| POLICY.purge_upto(&covered, &pressure)), [None, Some(200)]);
+    }
+
+    #[test]
+    fn a_snapshot_is_taken_before_the_log_fills_the_disk_and_after_a_deletion_on_a_full_one() {
+        let large = pressure(1_000_000, 1_000_000, 0);
+        let is_due =
+            |(bytes, disk_room)| POLICY.is_due(&log_of(bytes), &SnapshotPressure { disk_room, ..large });
+        assert_eq!(
+            [(4900, 5000), (5000, 5000), (1500, 0), (1600, 0)].map(is_due),
+            [false, true, false, true]
+        );
+        let is_due = |(next_bytes, is_disk_short)| {
+            POLICY.is_due(&log_of(1), &SnapshotPressure { next_bytes, is_disk_short, ..large })
+        };
+        assert_eq!([(990_000, true), (980_000, true), (980_000, false)].map(is_due), [false, true, false]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rivermark_store::{Snapshot, StoreError};
 use rivermark_tasks::offload;
-use rivermark_types::ReplicaId;
+use rivermark_types::{LogIndex, ReplicaId};
 use rivermark_wire::raft as wire;
 use tokio::sync::mpsc;
 
@@ -17,9 +17,17 @@ pub(crate) const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
 /// How many chunks are read ahead of the network.
 pub(crate) const SNAPSHOT_CHUNKS_AHEAD: usize = 4;
 
-/// The snapshots that one replica is sending. For each receiver, there is the snapshot's size and how much of it was sent.
+/// The snapshots that one replica is sending.
 #[derive(Default)]
-pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<ReplicaId, (u64, Arc<AtomicU64>)>>);
+pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<ReplicaId, Sending>>);
+
+struct Sending {
+    covered: LogIndex,
+    file_bytes: u64,
+    /// With the history that the receiver fetches.
+    bytes: u64,
+    sent: Arc<AtomicU64>,
+}
 
 /// Registers a snapshot transfer until it is dropped.
 pub(crate) struct SnapshotTransfer {
@@ -29,23 +37,37 @@ pub(crate) struct SnapshotTransfer {
 }
 
 impl SnapshotTransfers {
-    pub(crate) fn begin(self: &Arc<Self>, to: ReplicaId, bytes: u64) -> SnapshotTransfer {
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        to: ReplicaId,
+        snapshot: &Snapshot,
+        history_bytes: u64,
+    ) -> SnapshotTransfer {
         let sent = Arc::default();
-        self.0.lock().insert(to, (bytes, Arc::clone(&sent)));
+        let file_bytes = snapshot.bytes();
+        let bytes = file_bytes + history_bytes;
+        self.0
+            .lock()
+            .insert(to, Sending { covered: snapshot.covered(), file_bytes, bytes, sent: Arc::clone(&sent) });
         SnapshotTransfer { snapshot_transfers: Arc::clone(self), to, sent }
     }
 
     /// Counts history that the receiver has fetched. Returns whether a snapshot is being sent there.
     pub(crate) fn note_progress(&self, to: ReplicaId, bytes: u64) -> bool {
-        self.0.lock().get(&to).map(|(_, sent)| sent.fetch_add(bytes, Ordering::Relaxed)).is_some()
+        self.0.lock().get(&to).map(|it| it.sent.fetch_add(bytes, Ordering::Relaxed)).is_some()
+    }
+
+    /// The size of the snapshots from before this index. They have been removed, but take space until they are sent.
+    pub(crate) fn bytes_before(&self, latest: u64) -> u64 {
+        let transfers = self.0.lock();
+        let removed = transfers.values().filter(|it| it.covered.get() < latest);
+        removed.map(|it| (it.covered, it.file_bytes)).collect::<BTreeMap<_, _>>().values().sum()
     }
 
     /// Returns zero if no snapshot is being sent there.
     pub(crate) fn bytes_left(&self, to: ReplicaId) -> u64 {
         let snapshot_transfers = self.0.lock();
-        snapshot_transfers
-            .get(&to)
-            .map_or(0, |(bytes, sent)| bytes.saturating_sub(sent.load(Ordering::Relaxed)))
+        snapshot_transfers.get(&to).map_or(0, |it| it.bytes.saturating_sub(it.sent.load(Ordering::Relaxed)))
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) enum Work {
     /// A leader waits for a quorum.
     Commit,
     Apply,
-    /// The replica may apply more only once entries have left the memory.
+    /// The replica may apply more only once entries have left the memory, or its snapshot is written.
     WriteOut,
 }
 
