@@ -20,9 +20,7 @@ use crate::directories::Directories;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
-use crate::report::{
-    totals, users_and_settings, warn_of_future, warn_of_missing, warn_of_unfinished_restore,
-};
+use crate::report::{users_and_settings, warn_of_future, warn_of_missing, warn_of_unfinished_restore};
 use crate::verify::verify;
 use crate::writer::{BackupSource, Writer};
 
@@ -148,11 +146,11 @@ fn begin(destination: Destination, base: Option<&BackupFile>) -> Writer<Destinat
 
 fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Instant) -> anyhow::Result<()> {
     let is_named = writer.out.is_named();
-    let published = writer.finish(source).and_then(|bytes| writer.out.publish().map(|()| bytes));
-    let size = human::bytes(published.with_context(|| format!("cannot write {}", writer.out.name))?);
+    let published = writer.finish(source).and_then(|written| writer.out.publish().map(|()| written));
+    let (bytes, totals) = published.with_context(|| format!("cannot write {}", writer.out.name))?;
+    let size = human::bytes(bytes);
     let report = format!(
-        "backed up {}; {}\nwrote {size} to {} in {:.1} s",
-        totals(writer.catalog.streams()),
+        "backed up {totals}; {}\nwrote {size} to {} in {:.1} s",
         users_and_settings(&source.topology),
         writer.out.name,
         started.elapsed().as_secs_f64()

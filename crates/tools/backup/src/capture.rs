@@ -15,7 +15,7 @@ use rivermark_wire::backup::export_response::Part;
 use rivermark_wire::backup::{self as wire, Step};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use crate::coverage::{Coverage, STILL_MIGRATING, shards_to_capture};
@@ -38,7 +38,7 @@ pub(crate) struct Image {
     pub info: wire::Image,
     /// The parts of transactions that are pending for this shard in the outboxes of other shards.
     incoming: Vec<wire::TransactionPart>,
-    requests: mpsc::UnboundedSender<wire::ExportRequest>,
+    requests: mpsc::Sender<wire::ExportRequest>,
     responses: Streaming<wire::ExportResponse>,
 }
 
@@ -156,8 +156,8 @@ async fn prepare(remote: &RemoteCluster, shard: &Shard) -> Result<Image, Status>
 async fn prepare_at(remote: &RemoteCluster, shard: ShardId, node: NodeId) -> Result<Image, Status> {
     let first =
         wire::ExportRequest { cluster: remote.cluster(), shard: shard.get(), ..request(Step::Prepare) };
-    let (requests, later) = mpsc::unbounded_channel();
-    let outgoing = stream::iter([first]).chain(UnboundedReceiverStream::new(later));
+    let (requests, later) = mpsc::channel(1);
+    let outgoing = stream::iter([first]).chain(ReceiverStream::new(later));
     let mut responses = remote.call(node, async |mut client| client.export(outgoing).await).await?;
     let Part::Prepared(_) = next_part(node, &mut responses).await? else { return Err(bad_response(node)) };
     Ok(Image { shard, node, info: wire::Image::default(), incoming: Vec::new(), requests, responses })
@@ -165,7 +165,7 @@ async fn prepare_at(remote: &RemoteCluster, shard: ShardId, node: NodeId) -> Res
 
 impl Image {
     async fn take(&mut self) -> Result<(), Status> {
-        self.send(request(Step::Capture));
+        self.send(request(Step::Capture)).await;
         let Part::Image(info) = next_part(self.node, &mut self.responses).await? else {
             return Err(bad_response(self.node));
         };
@@ -175,7 +175,7 @@ impl Image {
 
     /// Returns the parts in the image's outbox.
     async fn confirm(&mut self) -> Result<Vec<wire::TransactionPart>, Status> {
-        self.send(request(Step::Confirm));
+        self.send(request(Step::Confirm)).await;
         let mut parts = Vec::new();
         loop {
             match next_part(self.node, &mut self.responses).await? {
@@ -186,22 +186,28 @@ impl Image {
         }
     }
 
-    /// Requests the pieces that are not in these listings.
-    pub fn read(mut self, listings: Vec<bytes::Bytes>) -> Streaming<wire::ExportResponse> {
-        for parts in
-            split_into_calls(std::mem::take(&mut self.incoming).into_iter(), |part| part.packed.len())
-        {
-            self.send(wire::ExportRequest { parts, ..Default::default() });
-        }
-        for known in listings {
-            self.send(wire::ExportRequest { known, ..Default::default() });
-        }
-        self.responses
+    /// Requests the pieces that are not in these listings. The future sends the requests, as fast as the node takes them.
+    pub fn read(
+        self,
+        listings: impl Iterator<Item = bytes::Bytes>,
+    ) -> (impl Future<Output = ()>, Streaming<wire::ExportResponse>) {
+        let Self { incoming, requests, responses, .. } = self;
+        let parts = split_into_calls(incoming.into_iter(), |part| part.packed.len());
+        let parts = parts.map(|parts| wire::ExportRequest { parts, ..Default::default() });
+        let known = listings.map(|known| wire::ExportRequest { known, ..Default::default() });
+        let sending = async move {
+            for request in parts.chain(known) {
+                if requests.send(request).await.is_err() {
+                    return;
+                }
+            }
+        };
+        (sending, responses)
     }
 
-    fn send(&self, request: wire::ExportRequest) {
+    async fn send(&mut self, request: wire::ExportRequest) {
         // If the call has ended, its responses say why.
-        drop(self.requests.send(request));
+        drop(self.requests.send(request).await);
     }
 }
 

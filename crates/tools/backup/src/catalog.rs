@@ -1,133 +1,154 @@
-//! The catalog: the streams of a backup and their locations. The encodings here are part of the file format, so they
-//! never change within a version.
+//! The keys of a backup, in memory that does not grow with their number.
+//!
+//! Keys arrive in sorted *runs*, usually one from each shard. A run is stored in compressed chunks, and runs are merged when they are
+//! read.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::io;
 
 use bytes::Bytes;
-use rivermark_commands::codec::{DecodeError, Reader, WireValue, wire_struct};
-use rivermark_stream::backup::Outline;
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_commands::codec::WireValue;
 
-/// A piece or a listing is closed once it reaches this size.
-pub(crate) const PIECE_BYTES_TARGET: usize = 1 << 20;
-/// A stream with more spans is listed several times in a row, so that listings stay small.
-pub(crate) const LISTED_SPANS_MAX: usize = 8192;
+use crate::frame::{Compressor, decompress};
+use crate::listing::{ListedStream, decode_listing};
+use crate::spool::Spool;
 
-/// The metadata of a backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Summary {
-    /// The ids and moments of the backups that this one builds on, beginning with the full one.
-    pub earlier: Vec<(u64, UnixMillis)>,
-    /// The earliest of the moments of its shards.
-    pub moment: UnixMillis,
-    /// The encoded topology, for its users and settings.
-    pub topology: Bytes,
-    /// The shards that `--partial` left out, in whole or in part.
-    pub missing_shards: Vec<u32>,
+/// Each run has one chunk in memory while it is written, and one while it is read.
+const CHUNK_BYTES_TARGET: usize = 32 * 1024;
+/// So many keys are sorted in memory.
+const SORTED_AT_ONCE: usize = 32 * 1024;
+
+#[derive(Default)]
+pub(crate) struct Catalog {
+    spool: Spool,
+    runs: BTreeMap<u32, Run>,
+    compressor: Option<Compressor>,
+    record_bytes: u64,
 }
 
-/// A value is stored like a stream, with its members as the records.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ListedStream {
-    pub key: StreamKey,
-    pub outline: Outline,
-    pub spans: Vec<Span>,
+#[derive(Default)]
+struct Run {
+    /// The offset and the length of each in the spool.
+    chunks: Vec<(u64, usize)>,
+    open: Vec<u8>,
 }
-
-/// Consecutive records of one stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
-    /// The low half of the first record's fingerprint, by which the next backup finds the span.
-    pub start_hash: u32,
-    pub fingerprint: u64,
-    pub records: u32,
-    pub piece: PieceLocation,
-    /// Where the records are in the decompressed piece.
-    pub start: u32,
-    pub bytes: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PieceLocation {
-    /// The file's position in its chain; zero for the full backup.
-    pub file: u32,
-    pub offset: u64,
-}
-
-impl PieceLocation {
-    /// Placeholder for the piece that a listing comes with, until that is written. No frame starts at offset 0.
-    pub const ENCLOSED: Self = Self { file: 0, offset: 0 };
-}
-
-wire_struct! {
-    Summary { earlier, moment, topology, missing_shards }
-    ListedStream { key, outline, spans }
-    Span { start_hash, fingerprint, records, piece, start, bytes }
-    PieceLocation { file, offset }
-}
-
-impl ListedStream {
-    pub fn is_value(&self) -> bool {
-        self.outline.value_type.is_some()
-    }
-
-    pub fn bytes(&self) -> u64 {
-        self.spans.iter().map(|span| u64::from(span.bytes)).sum()
-    }
-}
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Catalog(BTreeMap<StreamKey, ListedStream>);
 
 impl Catalog {
-    /// Adds a stream, or appends spans to one that is already listed.
-    pub fn add(&mut self, listed: ListedStream) {
-        match self.0.entry(listed.key.clone()) {
-            Entry::Vacant(place) => drop(place.insert(listed)),
-            Entry::Occupied(mut known) => known.get_mut().spans.extend(listed.spans),
+    /// Adds a stream behind the others of a run, or more spans to the last of them.
+    pub fn add(&mut self, run: u32, listed: &ListedStream) -> io::Result<()> {
+        let run = self.runs.entry(run).or_default();
+        listed.encode(&mut run.open);
+        self.record_bytes += listed.bytes();
+        if run.open.len() >= CHUNK_BYTES_TARGET {
+            let compressor = match &mut self.compressor {
+                Some(compressor) => compressor,
+                none => none.insert(Compressor::new()?),
+            };
+            let chunk = compressor.compress(&std::mem::take(&mut run.open))?;
+            run.chunks.push((self.spool.append(&chunk), chunk.len()));
         }
+        Ok(())
     }
 
-    pub fn contains(&self, key: &StreamKey) -> bool {
-        self.0.contains_key(key)
+    /// The number of a run that is above all others.
+    pub fn next_run(&self) -> u32 {
+        self.runs.last_key_value().map_or(0, |(run, _)| run + 1)
     }
 
-    /// In the order of keys.
-    pub fn streams(&self) -> impl Iterator<Item = &ListedStream> + Clone {
-        self.0.values()
+    pub fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// The size of all spans.
+    pub fn record_bytes(&self) -> u64 {
+        self.record_bytes
+    }
+
+    /// As they were added. A stream may come several times in a row.
+    pub fn run(&self, run: u32) -> impl Iterator<Item = io::Result<ListedStream>> {
+        let chunks = self.runs.get(&run).into_iter().flat_map(|run| {
+            let stored =
+                run.chunks.iter().map(|(offset, length)| decompress(&self.spool.read(*offset, *length)?));
+            stored.chain([Ok(Bytes::copy_from_slice(&run.open))])
+        });
+        chunks.flat_map(|chunk| {
+            let (chunk, error) =
+                chunk.map_or_else(|error| (Bytes::new(), Some(Err(error))), |chunk| (chunk, None));
+            decode_listing(chunk).map(|listed| listed.map_err(io::Error::other)).chain(error)
+        })
+    }
+
+    /// In the order of keys, each once. The caller must stop at the first error.
+    pub fn streams(&self) -> impl Iterator<Item = io::Result<ListedStream>> {
+        merge(self.all_runs().collect(), |listed| listed.key.clone())
+    }
+
+    /// The streams of both catalogs with the spans of both, in the runs that `run_of` chooses.
+    pub fn with(&self, other: &Self, run_of: impl Fn(&ListedStream) -> u32) -> io::Result<Self> {
+        let mut both = Self::default();
+        for listed in merge(self.all_runs().chain(other.all_runs()).collect(), |listed| listed.key.clone()) {
+            let mut listed = listed?;
+            // Only a later backup uses them, which finds them by their hashes.
+            listed
+                .spans
+                .sort_by_key(|span| (span.start_hash, span.piece.file, span.piece.offset, span.start));
+            listed.spans.dedup();
+            both.add(run_of(&listed), &listed)?;
+        }
+        Ok(both)
+    }
+
+    /// Passes the streams that are no values to `visit`, in the order of their databases and names.
+    pub fn visit_by_name(&self, mut visit: impl FnMut(&ListedStream)) -> io::Result<()> {
+        let order = |listed: &ListedStream| (listed.key.database(), listed.key.name().clone());
+        let mut sorted = Self::default();
+        let mut streams =
+            self.streams().filter(|listed| !listed.as_ref().is_ok_and(ListedStream::is_value)).peekable();
+        while streams.peek().is_some() {
+            let detached =
+                streams.by_ref().map(|listed| listed.map(|it| ListedStream { key: it.key.detached(), ..it }));
+            let mut some: Vec<_> = detached.take(SORTED_AT_ONCE).collect::<io::Result<_>>()?;
+            some.sort_by_cached_key(order);
+            let run = sorted.next_run();
+            some.iter().try_for_each(|listed| sorted.add(run, listed))?;
+        }
+        merge(sorted.all_runs().collect(), order).try_for_each(|listed| listed.map(|listed| visit(&listed)))
+    }
+
+    fn all_runs(&self) -> impl Iterator<Item = impl Iterator<Item = io::Result<ListedStream>>> {
+        self.runs.keys().map(|run| self.run(*run))
     }
 }
 
-/// Encodes streams as listings of bounded size.
-pub(crate) fn listings<'a>(streams: impl IntoIterator<Item = &'a ListedStream>) -> Vec<Bytes> {
-    let mut done = Vec::new();
-    let mut open = Vec::new();
-    for ListedStream { key, outline, spans } in streams {
-        for spans in spans.chunks(LISTED_SPANS_MAX).chain(spans.is_empty().then_some(&[][..])) {
-            if open.len() >= PIECE_BYTES_TARGET {
-                done.push(std::mem::take(&mut open).into());
+/// Merges sorted runs. The listings of one key are joined, in the order of the runs.
+fn merge<K: Ord>(
+    mut runs: Vec<impl Iterator<Item = io::Result<ListedStream>>>,
+    order: impl Fn(&ListedStream) -> K,
+) -> impl Iterator<Item = io::Result<ListedStream>> {
+    let mut heads: Vec<Option<ListedStream>> = vec![None; runs.len()];
+    let mut lowest = BinaryHeap::new();
+    let mut to_advance: Vec<usize> = (0..runs.len()).collect();
+    let mut next = move || {
+        let mut joined: Option<(K, ListedStream)> = None;
+        loop {
+            while let Some(index) = to_advance.pop() {
+                heads[index] = runs[index].next().transpose()?;
+                lowest.extend(heads[index].as_ref().map(|head| Reverse((order(head), index))));
             }
-            ListedStream { key: key.clone(), outline: *outline, spans: spans.to_vec() }.encode(&mut open);
+            let continues =
+                |Reverse((key, _)): &Reverse<(K, usize)>| joined.as_ref().is_none_or(|(own, _)| own == key);
+            if !lowest.peek().is_some_and(continues) {
+                return Ok(joined.map(|(_, listed)| listed));
+            }
+            let Reverse((key, index)) = lowest.pop().expect("it was just seen");
+            let listed = heads[index].take().expect("each run in the heap has a head");
+            to_advance.push(index);
+            match &mut joined {
+                Some((_, first)) => first.spans.extend(listed.spans),
+                None => joined = Some((key, listed)),
+            }
         }
-    }
-    done.push(open.into());
-    done
-}
-
-pub(crate) fn decode_listing(listing: &Bytes) -> Result<Vec<ListedStream>, DecodeError> {
-    let mut reader = Reader::new(listing);
-    std::iter::from_fn(|| (!reader.is_empty()).then(|| ListedStream::decode(&mut reader))).collect()
-}
-
-pub(crate) fn encoded(value: &impl WireValue) -> Bytes {
-    let mut out = Vec::new();
-    value.encode(&mut out);
-    out.into()
-}
-
-pub(crate) fn decoded<T: WireValue>(bytes: &Bytes) -> Result<T, DecodeError> {
-    let mut reader = Reader::new(bytes);
-    let value = T::decode(&mut reader)?;
-    reader.finish().map(|()| value)
+    };
+    std::iter::from_fn(move || next().transpose())
 }

@@ -1,6 +1,7 @@
 //! A backup together with those that it builds on. Only the catalog of the latest one counts.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
@@ -10,12 +11,14 @@ use rivermark_output::{human, printable};
 use rivermark_stream::backup::{PolicySummary, StreamValidator};
 use rivermark_types::StreamKey;
 
-use crate::catalog::{ListedStream, PieceLocation, Span};
+use crate::listing::{ListedStream, PIECE_BYTES_TARGET, PieceLocation, Span};
 use crate::progress::Progress;
 use crate::reader::BackupFile;
 
-/// How many bytes of decompressed pieces are kept. The spans of a stream alternate between the files of a chain.
+/// How many bytes of decompressed pieces are kept at most. The spans of a stream alternate between the files of a chain.
 const RECENT_BYTES_MAX: usize = 256 << 20;
+/// How many pieces are kept besides one for each file. Keys also alternate between the attempts of a backup that was interrupted.
+const RECENT_PIECES_EXTRA: usize = 24;
 
 /// By the keys in the backup.
 pub(crate) type Policies = BTreeMap<StreamKey, PolicySummary>;
@@ -76,34 +79,41 @@ impl Chain {
 
     fn piece(&self, place: PieceLocation) -> anyhow::Result<Bytes> {
         let mut recent = self.recent.lock();
-        if let Some((_, piece)) = recent.iter().find(|(known, _)| *known == place) {
-            return Ok(piece.clone());
+        if let Some(index) = recent.iter().position(|(known, _)| *known == place) {
+            let found = recent.remove(index).expect("it was just found");
+            recent.push_front(found.clone());
+            return Ok(found.1);
         }
         let file = self.files.get(&(place.file as usize));
         let piece = file
             .ok_or_else(|| self.latest().catalog_error("a span lies outside the chain"))?
             .piece(place.offset)?;
-        // Each file is read in order, so its previous piece is no longer needed.
-        recent.retain(|(known, _)| known.file != place.file);
         recent.push_front((place, piece.clone()));
-        while recent.iter().map(|(_, piece)| piece.len()).sum::<usize>() > RECENT_BYTES_MAX {
+        let bytes_max = ((self.files.len() + RECENT_PIECES_EXTRA) * PIECE_BYTES_TARGET).min(RECENT_BYTES_MAX);
+        let bytes = |recent: &VecDeque<(PieceLocation, Bytes)>| {
+            recent.iter().map(|(_, piece)| piece.len()).sum::<usize>()
+        };
+        while bytes(&recent) > if recent.len() > self.files.len() { bytes_max } else { RECENT_BYTES_MAX } {
             recent.pop_back();
         }
         Ok(piece)
     }
 
     /// Checks every byte of the files, and that a shard would accept these streams. Returns their policies, which the catalog lacks.
-    pub fn check<'a>(
+    /// `bytes` is the size of their records.
+    pub fn check(
         &self,
-        streams: impl Iterator<Item = &'a ListedStream> + Clone,
+        streams: impl Iterator<Item = io::Result<ListedStream>>,
+        bytes: u64,
     ) -> anyhow::Result<Policies> {
-        let total = self.files().map(BackupFile::bytes).chain(streams.clone().map(ListedStream::bytes)).sum();
+        let total = self.files().map(BackupFile::bytes).sum::<u64>() + bytes;
         let progress = Progress::new("checking", total);
         for file in self.files() {
             file.check_frames(|bytes| progress.advance(bytes))?;
         }
         let mut policies = Policies::new();
         for listed in streams {
+            let listed = listed?;
             let to_error = |error| {
                 self.latest().catalog_error(format!("stream {}: {error}", printable(listed.key.name())))
             };
@@ -112,7 +122,7 @@ impl Chain {
                 rehearsal = rehearsal.take(&self.records(span)?, span.records).map_err(to_error)?;
                 progress.advance(span.bytes.into());
             }
-            policies.extend(rehearsal.policy().map(|policy| (listed.key.clone(), policy)));
+            policies.extend(rehearsal.policy().map(|policy| (listed.key.detached(), policy)));
             rehearsal.finish().map_err(to_error)?;
         }
         Ok(policies)

@@ -10,6 +10,7 @@ mod replay;
 mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use rivermark_types::{ShardId, Slot, StreamKey};
 use self::holders::{Holder, ImageId};
 use self::replay::{Replicas, downcast, streams_of};
 use self::sources::{Source, Sources, lost};
+use crate::catalog::Catalog;
 use crate::coverage::held_dead_letter_id;
 use crate::destination::Destination;
 use crate::packing::{Damage, cut};
@@ -250,7 +252,7 @@ fn add_displaced<'a>(
     blobs: &dyn Blobs,
 ) -> anyhow::Result<()> {
     for mut stream in streams {
-        while writer.catalog.contains(&stream.key) {
+        while is_listed(&writer.catalog, &stream.key)? {
             stream.key =
                 StreamKey::new(stream.key.database(), [stream.key.name(), MOVING_SUFFIX].concat().into());
         }
@@ -260,6 +262,11 @@ fn add_displaced<'a>(
     Ok(())
 }
 
+fn is_listed(catalog: &Catalog, key: &StreamKey) -> io::Result<bool> {
+    let next = catalog.streams().find(|listed| !listed.as_ref().is_ok_and(|listed| listed.key < *key));
+    Ok(next.transpose()?.is_some_and(|listed| listed.key == *key))
+}
+
 fn add<'a>(
     writer: &mut Writer<Destination>,
     streams: impl Iterator<Item = StreamImage<'a>>,
@@ -267,8 +274,9 @@ fn add<'a>(
     bytes: u64,
 ) -> anyhow::Result<()> {
     let progress = Progress::new("backing up", bytes);
+    let run = writer.catalog.next_run();
     let written = cut(streams, std::iter::empty(), blobs, &mut |piece| {
-        writer.add(&piece).map(|bytes| progress.advance(bytes))
+        writer.add(run, &piece).map(|bytes| progress.advance(bytes))
     });
     if let Some(damage) = written.as_ref().err().and_then(Damage::behind) {
         return Err(lost(damage));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair};
 use rivermark_commands::{Blobs, Outcome, Rejection, StateMachine};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_raft::{PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
+use rivermark_raft::{HeldImage, PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
 use rivermark_stream::{Machine, OutboxMessage};
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::{ShardId, Stamp, UnixMillis};
@@ -18,11 +18,11 @@ use rivermark_wire::backup::{self as wire, Step};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use crate::access::ShardAccess;
-use crate::catalog::decode_listing;
 use crate::coverage::{STILL_MIGRATING, describe, held_dead_letter_id};
+use crate::listing::decode_listing;
 use crate::loads::split_into_calls;
 use crate::packing::{Damage, cut};
 
@@ -31,6 +31,10 @@ pub(crate) const WRITE_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Leaves the other shards' leases time for the remaining steps.
 const MOVES_TIMEOUT: Duration = Duration::from_millis(MOVE_LEASE_MS * 2 / 3);
 const MOVES_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const SHORT_OF_MEMORY: &str =
+    "is too low on memory to keep the data that was overwritten since the backup began";
 
 pub(crate) type ExportResult = Result<wire::ExportResponse, Status>;
 
@@ -48,6 +52,7 @@ struct Image {
     /// Keeps the history files that the copy refers to.
     blobs: PinnedBlobs,
     moment: UnixMillis,
+    _held: HeldImage,
 }
 
 /// Blocks moves from and to a shard until it is dropped or expires.
@@ -77,7 +82,10 @@ impl Export {
         };
         let mut incoming = BTreeMap::new();
         let known = loop {
-            let Some(request) = self.requests.message().await? else { return Ok(()) };
+            // The caller reads only a few shards at a time, so this may take long.
+            let request =
+                unless_short_of_memory(&self.raft, &self.replica, &image, self.requests.message()).await??;
+            let Some(request) = request else { return Ok(()) };
             if request.parts.is_empty() {
                 break request.known;
             }
@@ -93,12 +101,29 @@ impl Export {
         let Self { mut requests, out, raft, replica, .. } = self;
         let shard = replica.shard();
         rivermark_fs::spawn_in_background("backup", move || {
-            let more = std::iter::from_fn(|| runtime.block_on(requests.message()).ok().flatten());
-            let known = std::iter::once(known).chain(more.map(|request| request.known));
-            let mut send = |part| out.blocking_send(Ok(response(part))).map_err(io::Error::other);
+            let next_known = || {
+                runtime
+                    .block_on(unless_short_of_memory(&raft, &replica, &image, requests.message()))
+                    .ok()?
+                    .ok()?
+            };
+            let known =
+                std::iter::once(known).chain(std::iter::from_fn(next_known).map(|request| request.known));
+            let mut send = |part| {
+                let sent = runtime.block_on(unless_short_of_memory(
+                    &raft,
+                    &replica,
+                    &image,
+                    out.send(Ok(response(part))),
+                ));
+                sent.map_err(|status| io::Error::other(status.message()))?.map_err(io::Error::other)
+            };
             let blobs = image.blobs.clone().repairing(runtime.clone());
             if let Err(error) = send_pieces(&image, &blobs, incoming, known, &mut send) {
-                drop(out.blocking_send(Err(runtime.block_on(failure(error, &image.blobs, &raft, shard)))));
+                let status = runtime.block_on(failure(error, &image.blobs, &raft, shard));
+                // A slow caller may take long to get to the error.
+                drop((blobs, image));
+                drop(out.blocking_send(Err(status)));
             }
         })?;
         Ok(())
@@ -144,7 +169,7 @@ impl Export {
         let moment =
             if stamp.epoch == machine.greatest_stamp().epoch { stamp.at } else { machine.last_stamp() };
         self.send(Part::Image(describe(&machine, moment))).await?;
-        Ok(Image { machine, blobs, moment })
+        Ok(Image { machine, blobs, moment, _held: self.raft.images().hold() })
     }
 
     /// A simulation has no threads, so all pieces are made before the first is sent.
@@ -190,6 +215,34 @@ impl Export {
     fn leaderless(&self) -> Status {
         Status::unavailable(self.raft.why_leaderless(self.replica.shard()))
     }
+}
+
+/// Gives up the work once the node cannot afford what the image keeps alive.
+async fn unless_short_of_memory<T>(
+    raft: &RaftNode,
+    replica: &Replica,
+    image: &Image,
+    work: impl Future<Output = T>,
+) -> Result<T, Status> {
+    let shortage = async {
+        loop {
+            raft.images().over_limit().await;
+            // Until a key changes, giving up would free nothing.
+            if replica.with_machine(Machine::changes) != image.machine.changes() {
+                return;
+            }
+            sleep(MEMORY_POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shortage => Err(Status::unavailable(format!("node {} {SHORT_OF_MEMORY}", raft.node_id()))),
+        done = work => Ok(done),
+    }
+}
+
+pub(crate) fn is_short_of_memory(status: &Status) -> bool {
+    status.code() == Code::Unavailable && status.message().ends_with(SHORT_OF_MEMORY)
 }
 
 /// Returns once no stream is moving from or to the shard.
@@ -239,7 +292,7 @@ fn send_pieces(
     let damaged = |missing| io::Error::other(Damage::in_machine(&image.machine, missing, blobs));
     let snapshot = image.machine.clone().complete(image.moment, incoming, blobs).map_err(damaged)?.snapshot;
     // A listing that does not arrive only makes the backup larger.
-    let known = known.map_while(|listing| decode_listing(&listing).ok()).flatten();
+    let known = known.flat_map(decode_listing).map_while(Result::ok);
     cut(snapshot.stream_images(), known, blobs, &mut |piece| {
         send(Part::Piece(wire::Piece {
             checksum: piece.checksum(),

@@ -13,8 +13,10 @@ use rivermark_types::{SessionId, StreamKey, versions};
 use crate::arguments::ClusterArguments;
 use crate::catalog::Catalog;
 use crate::chain::Chain;
+use crate::listing::ListedStream;
 use crate::live::read_cluster;
 use crate::loads::{LOAD_BYTES_TARGET, Target};
+use crate::progress::Progress;
 use crate::reader::BackupFile;
 use crate::remote::RemoteCluster;
 use crate::restore::existing::Mode;
@@ -47,7 +49,7 @@ impl InMemoryBackup {
     pub fn contents(&self) -> anyhow::Result<Machine> {
         let (chain, catalog) = self.open()?;
         let mut machine = Machine::new(Settings::default());
-        for target in catalog.streams().map(|listed| Target::new(listed, b"")) {
+        for target in catalog.iter().map(|listed| Target::new(listed, b"")) {
             let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
             // A machine with an earlier version refuses streams with policies or accounts.
             part.push(&Command::Version(versions::PROTOCOL_VERSION));
@@ -74,7 +76,14 @@ impl InMemoryBackup {
     ) -> anyhow::Result<()> {
         let (chain, catalog) = self.open()?;
         let remote = connect(operator).await?;
-        Loader::new(&remote, &chain, Mode::Exclusive).load(&targets(&catalog, keys, prefix)).await
+        let mut loader = Loader::new(&remote, &chain, Mode::Exclusive);
+        loader.load(&targets(&catalog, keys, prefix), &Progress::new("restoring", 0)).await?;
+        anyhow::ensure!(
+            loader.modified.is_empty(),
+            "changed by a client during the restore: {:?}",
+            loader.modified
+        );
+        Ok(())
     }
 
     /// Merges some streams into those that have their names after a prefix.
@@ -90,23 +99,31 @@ impl InMemoryBackup {
     ) -> anyhow::Result<Vec<MergeResult>> {
         let (chain, catalog) = self.open()?;
         let remote = connect(operator).await?;
-        merge(&remote, &chain, &targets(&catalog, keys, prefix), mode(is_dry_run)).await
+        merge(
+            &remote,
+            &chain,
+            &targets(&catalog, keys, prefix),
+            mode(is_dry_run),
+            &Progress::new("merging", 0),
+        )
+        .await
     }
 
-    fn open(&self) -> anyhow::Result<(Chain, Catalog)> {
+    fn open(&self) -> anyhow::Result<(Chain, Vec<ListedStream>)> {
         // The reader needs a file. This one has no name, and is never synced.
         let mut file = tempfile::tempfile()?;
         file.write_all(&self.0)?;
         let chain = Chain::of(vec![BackupFile::of(NAME.to_owned(), file)?])?;
         let catalog = chain.latest().catalog()?;
-        chain.check(catalog.streams())?;
-        Ok((chain, catalog))
+        chain.check(catalog.streams(), 0)?;
+        let streams = catalog.streams().collect::<Result<_, _>>()?;
+        Ok((chain, streams))
     }
 }
 
-fn targets<'a>(catalog: &'a Catalog, keys: &[StreamKey], prefix: &[u8]) -> Vec<Target<'a>> {
+fn targets<'a>(catalog: &'a [ListedStream], keys: &[StreamKey], prefix: &[u8]) -> Vec<Target<'a>> {
     catalog
-        .streams()
+        .iter()
         .filter(|listed| keys.contains(&listed.key))
         .map(|listed| Target::new(listed, prefix))
         .collect()

@@ -1,10 +1,10 @@
 //! Backups: their format, and the commands that write, verify and restore them.
 //!
 //! A stream's records are stored in *spans*, and spans in compressed *pieces*. The *catalog* at the end of a file lists every
-//! stream with the places of its spans, which may be in earlier files of its *chain*. Start at `catalog.rs`.
+//! stream with the places of its spans, which may be in earlier files of its *chain*. Start at `listing.rs`.
 //!
 //! * Without sockets or files: `packing.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
-//! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`. `bucket/` keeps it in S3.
+//! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`. `catalog.rs` keeps the list of keys out of memory. `bucket/` keeps it in S3.
 //! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them, and `coverage.rs` checks the images.
 //! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with the files in `restore/`).
 
@@ -23,6 +23,7 @@ mod directories;
 mod export;
 mod frame;
 mod in_memory;
+mod listing;
 mod live;
 mod loads;
 mod packing;
@@ -32,6 +33,7 @@ mod remote;
 mod report;
 mod restore;
 mod service;
+mod spool;
 #[cfg(test)]
 mod tests;
 mod verify;

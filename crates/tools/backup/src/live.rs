@@ -4,26 +4,26 @@
 //! images are taken again, so that they stay consistent with each other. Spans that are already in the file count as
 //! known, and are not sent twice.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, pending};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use rivermark_output::say_err;
 use rivermark_raft::offload;
-use rivermark_types::UnixMillis;
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::export_response::Part;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
-use tonic::Status;
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::{Status, Streaming};
 
 use crate::capture::{Image, bad_response, missing_shards, next_part, take_images};
-use crate::catalog::{Catalog, ListedStream, listings};
-use crate::coverage::Coverage;
+use crate::catalog::Catalog;
+use crate::export::is_short_of_memory;
+use crate::listing::listings;
 use crate::packing::Piece;
 use crate::progress::Progress;
 use crate::remote::{RemoteCluster, is_permanent};
@@ -31,6 +31,12 @@ use crate::writer::{BackupSource, Writer};
 
 /// How often in a row reading may be interrupted without progress before the backup fails.
 const INTERRUPTIONS_MAX: u32 = 20;
+/// The same for lack of memory. Each attempt has then read as much as it could.
+const MEMORY_INTERRUPTIONS_MAX: u32 = 4;
+/// A node takes this long to notice that it has its memory back.
+const MEMORY_PAUSE: Duration = Duration::from_secs(2);
+/// An attempt that gets further by less than this fraction has done so by chance.
+const PROGRESS_DIVISOR: u64 = 64;
 /// How many shards are read at a time. Each takes a thread on its leader.
 const SHARDS_AT_ONCE: usize = 3;
 
@@ -48,7 +54,8 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
     let mut interruptions = 0;
     let mut listed_max = 0;
     let mut topology = remote.topology.clone();
-    let is_incremental = known.streams().next().is_some();
+    let is_incremental = !known.is_empty();
+    let mut interrupted = Catalog::default();
     loop {
         let (images, coverage) = take_images(remote, &mut topology, may_be_partial).await?;
         let missing_shards: Vec<_> = missing_shards(&topology, &images).map(|shard| shard.id.get()).collect();
@@ -61,10 +68,13 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
             UnixMillis::new(images.iter().map(|image| image.info.moment_ms).min().unwrap_or_default());
         expect(&mut writer.lock().out, images.iter().map(|image| image.info.bytes).sum());
         writer.lock().has_values = images.iter().any(|image| image.info.has_values);
-        let read = read_images(images, &coverage, &known, writer, name, mib_per_second).await?;
+        // Each shard gets a run.
+        let regroup = move || known.with(&interrupted, |listed| coverage.shard_of(listed.key.slot()).get());
+        known = offload(regroup).await??;
+        let read = read_images(images, &known, writer, name, mib_per_second).await?;
         // Only what the next attempt can build on is progress.
-        let listed: u64 = writer.lock().catalog.streams().map(ListedStream::bytes).sum();
-        if listed > listed_max {
+        let listed = writer.lock().catalog.record_bytes();
+        if listed > listed_max + listed_max / PROGRESS_DIVISOR {
             interruptions = 0;
             listed_max = listed;
         }
@@ -72,39 +82,43 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
             Ok(()) => {
                 return Ok(BackupSource { moment, topology: remote.topology.clone(), missing_shards });
             }
+            Err(status) if is_short_of_memory(&status) && interruptions >= MEMORY_INTERRUPTIONS_MAX => {
+                anyhow::bail!(
+                    "{}, and clients change data faster than the backup reads it. Let it read faster (--mib-per-second), run it when there \
+                 are fewer writes, or give the nodes more memory",
+                    status.message()
+                )
+            }
             Err(status) if is_permanent(&status) || interruptions == INTERRUPTIONS_MAX => {
                 anyhow::bail!("{}", status.message())
+            }
+            Err(status) if is_short_of_memory(&status) => {
+                say_err!("{}. The backup continues from a later moment", status.message());
+                sleep(MEMORY_PAUSE).await;
             }
             Err(status) => {
                 say_err!("{}: the backup continues once every shard has a leader", status.message())
             }
         }
         interruptions += 1;
-        for listed in std::mem::take(&mut writer.lock().catalog).streams() {
-            known.add(listed.clone());
-        }
+        interrupted = std::mem::take(&mut writer.lock().catalog);
     }
 }
 
 /// The outer error comes from the file, and the inner one from a node.
 async fn read_images<W: Write + Send + 'static>(
     images: Vec<Image>,
-    coverage: &Coverage,
     known: &Catalog,
     writer: &Arc<Mutex<Writer<W>>>,
     name: &str,
     mib_per_second: u32,
 ) -> anyhow::Result<Result<(), Status>> {
-    let mut by_shard: BTreeMap<_, Vec<&ListedStream>> = BTreeMap::new();
-    for listed in known.streams() {
-        by_shard.entry(coverage.shard_of(listed.key.slot())).or_default().push(listed);
-    }
     let progress = Progress::new("backing up", images.iter().map(|image| image.info.bytes).sum());
-    let (pieces, mut arriving) = mpsc::channel::<Piece>(SHARDS_AT_ONCE);
+    let (pieces, mut arriving) = mpsc::channel::<(ShardId, Piece)>(SHARDS_AT_ONCE);
     let writing = async move {
         let started = Instant::now();
         let mut read = 0;
-        while let Some(piece) = arriving.recv().await {
+        while let Some((shard, piece)) = arriving.recv().await {
             let due = started + time_to_read(read, mib_per_second);
             // Even a timer that is due would wait for the runtime's next tick.
             if Instant::now() < due {
@@ -113,16 +127,13 @@ async fn read_images<W: Write + Send + 'static>(
             read += piece.uncompressed_bytes();
             let writer = Arc::clone(writer);
             // A slow pipe must not keep this thread from answering the nodes' pings.
-            let written = offload(move || writer.lock().add(&piece)).await?;
+            let written = offload(move || writer.lock().add(shard.get(), &piece)).await?;
             progress.advance(written.map_err(|error| anyhow::anyhow!("cannot write {name}: {error}"))?);
         }
         anyhow::Ok(())
     };
     let reading = async move {
-        let read = |image: Image| {
-            let known = by_shard.remove(&image.shard).unwrap_or_default();
-            read_image(image, known, &pieces)
-        };
+        let read = |image: Image| read_image(image, known, &pieces);
         stream::iter(images).map(Ok).try_for_each_concurrent(SHARDS_AT_ONCE, read).await
     };
     let (outcome, written) = join(reading, writing).await;
@@ -135,11 +146,29 @@ fn time_to_read(bytes: u64, mib_per_second: u32) -> Duration {
 
 async fn read_image(
     image: Image,
-    known: Vec<&ListedStream>,
-    pieces: &mpsc::Sender<Piece>,
+    known: &Catalog,
+    pieces: &mpsc::Sender<(ShardId, Piece)>,
 ) -> Result<(), Status> {
-    let node = image.node;
-    let mut responses = image.read(listings(known));
+    let (node, shard) = (image.node, image.shard);
+    // A listing that is not sent only makes the backup larger.
+    let (sending, responses) = image.read(listings(known.run(shard.get())).map_while(Result::ok));
+    let sending = async {
+        sending.await;
+        pending().await
+    };
+    tokio::select! {
+        biased;
+        received = receive(node, shard, responses, pieces) => received,
+        never = sending => never,
+    }
+}
+
+async fn receive(
+    node: NodeId,
+    shard: ShardId,
+    mut responses: Streaming<wire::ExportResponse>,
+    pieces: &mpsc::Sender<(ShardId, Piece)>,
+) -> Result<(), Status> {
     loop {
         match next_part(node, &mut responses).await? {
             Part::Piece(wire::Piece { data, listing, checksum }) => {
@@ -148,7 +177,7 @@ async fn read_image(
                     return Err(bad_response(node));
                 }
                 pieces
-                    .send(piece)
+                    .send((shard, piece))
                     .await
                     .map_err(|_| Status::cancelled("the backup file can no longer be written"))?;
             }

@@ -8,7 +8,7 @@ use rivermark_commands::command::Load;
 use rivermark_stream::backup::{prefix_dead_letters, remove_retention, skip_records};
 use rivermark_types::StreamKey;
 
-use crate::catalog::{ListedStream, Span};
+use crate::listing::{ListedStream, Span};
 
 /// A load takes no span that would make it larger than this, because its shard does nothing else while it applies it.
 pub(crate) const LOAD_BYTES_TARGET: usize = 512 * 1024;

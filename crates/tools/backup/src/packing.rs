@@ -12,8 +12,8 @@ use rivermark_commands::{BlobLocation, BlobResult, Blobs, MissingBlob, StateMach
 use rivermark_stream::backup::{StreamImage, StreamRecord, fingerprint};
 use rivermark_types::BlobRef;
 
-use crate::catalog::{LISTED_SPANS_MAX, ListedStream, PIECE_BYTES_TARGET, PieceLocation, Span};
 use crate::frame::Compressor;
+use crate::listing::{LISTED_SPANS_MAX, ListedStream, PIECE_BYTES_TARGET, PieceLocation, Span};
 use crate::report::stream_name;
 
 /// Larger spans make the catalog smaller. Smaller ones make the next backup write less around a deleted entry.

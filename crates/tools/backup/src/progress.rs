@@ -41,12 +41,17 @@ impl Progress {
             ));
         }
     }
+
+    /// Makes room for a message.
+    pub fn clear(&self) {
+        if self.state.is_some() {
+            write_stderr(format_args!("{CLEAR_LINE}"));
+        }
+    }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.state.is_some() {
-            write_stderr(format_args!("{CLEAR_LINE}"));
-        }
+        self.clear();
     }
 }

@@ -12,10 +12,11 @@ use rivermark_cluster::Topology;
 use rivermark_types::UnixMillis;
 
 use crate::bucket::{Object, RangedReader, is_url};
-use crate::catalog::{Catalog, Summary, decode_listing, decoded};
+use crate::catalog::Catalog;
 use crate::frame::{
     END_BYTES, FileError, HEADER_BYTES, Header, Kind, PREAMBLE_BYTES, decompress, read_preamble,
 };
+use crate::listing::{Summary, decode_listing, decoded};
 
 pub(crate) struct BackupFile {
     pub name: String,
@@ -84,13 +85,17 @@ impl BackupFile {
     pub fn catalog(&self) -> anyhow::Result<Catalog> {
         let mut catalog = Catalog::default();
         let mut offset = self.listings_offset;
+        let mut previous = None;
         while offset < self.frames.length - END_BYTES as u64 {
             let (listing, next) =
                 self.frames.unpack(offset, Kind::Listing).map_err(|error| self.file_error(&error))?;
-            let streams =
-                decode_listing(&listing).map_err(|error| self.file_error(&FileError::at(offset, error)))?;
-            for listed in streams {
-                catalog.add(listed);
+            for listed in decode_listing(listing) {
+                let listed = listed.map_err(|error| self.file_error(&FileError::at(offset, error)))?;
+                if previous.as_ref().is_some_and(|previous| *previous > listed.key) {
+                    return Err(self.file_error(&FileError::at(offset, "the keys are out of order")));
+                }
+                catalog.add(0, &listed)?;
+                previous = Some(listed.key);
             }
             offset = next;
         }

@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use crate::arguments::{BackupArguments, ClusterArguments};
-use crate::catalog::{decoded, encoded};
+use crate::listing::{decoded, encoded};
 
 const PAUSE: Duration = Duration::from_millis(100);
 

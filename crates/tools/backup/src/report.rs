@@ -1,44 +1,102 @@
 //! Describes the contents of a backup.
 
+use std::fmt;
 use std::time::SystemTime;
 
 use rivermark_cluster::{ClusterSettings, Setting, Topology};
 use rivermark_commands::command::StreamTotals;
 use rivermark_output::{human, printable, say_err};
+use rivermark_stream::backup::PolicySummary;
 use rivermark_types::{StreamKey, UnixMillis};
 
-use crate::catalog::ListedStream;
-use crate::chain::Policies;
+use crate::listing::ListedStream;
 
 pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{} {}", human::count(count), if count == 1 { one } else { many })
 }
 
-/// `2 streams with 1,200 entries, 1 group, 3 consumers and 40 pending entries`, with `7 values and ` before it if there are any.
-pub(crate) fn totals<'a>(keys: impl Iterator<Item = &'a ListedStream> + Clone) -> String {
-    let values = match keys.clone().filter(|listed| listed.is_value()).count() {
-        0 => String::new(),
-        count => format!("{} and ", counted(count as u64, "value", "values")),
-    };
-    let streams = keys.filter(|listed| !listed.is_value());
-    let sum = |part: fn(&StreamTotals) -> u64| {
-        streams.clone().map(|listed| part(&listed.outline.totals)).fold(0, u64::saturating_add)
-    };
-    format!(
-        "{values}{} with {}, {}, {} and {}",
-        counted(sum(|_| 1), "stream", "streams"),
-        counted(sum(|stream| stream.entries), "entry", "entries"),
-        counted(sum(|stream| stream.groups), "group", "groups"),
-        counted(sum(|stream| stream.consumers), "consumer", "consumers"),
-        counted(sum(|stream| stream.pending), "pending entry", "pending entries"),
-    )
+/// Counts keys and their contents.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    pub values: u64,
+    pub streams: u64,
+    of_streams: StreamTotals,
+    delayed: u64,
+    /// The size of their records.
+    pub bytes: u64,
 }
 
-/// `, plus 30 delayed entries`, or nothing.
-pub(crate) fn delayed<'a>(streams: impl Iterator<Item = &'a ListedStream>, policies: &Policies) -> String {
-    match streams.filter_map(|listed| policies.get(&listed.key)).map(|policy| policy.delayed).sum() {
-        0 => String::new(),
-        count => format!(", plus {}", counted(count, "delayed entry", "delayed entries")),
+impl Totals {
+    pub fn add(&mut self, listed: &ListedStream) {
+        self.bytes += listed.bytes();
+        if listed.is_value() {
+            self.values += 1;
+            return;
+        }
+        self.streams += 1;
+        let (sum, more) = (self.of_streams, listed.outline.totals);
+        self.of_streams = StreamTotals {
+            entries: sum.entries.saturating_add(more.entries),
+            groups: sum.groups.saturating_add(more.groups),
+            consumers: sum.consumers.saturating_add(more.consumers),
+            pending: sum.pending.saturating_add(more.pending),
+        };
+    }
+
+    /// Also counts the stream's delayed entries.
+    pub fn add_with_policy(&mut self, listed: &ListedStream, policy: Option<&PolicySummary>) {
+        self.add(listed);
+        self.delayed += policy.map_or(0, |policy| policy.delayed);
+    }
+}
+
+/// `2 streams with 1,200 entries, 1 group, 3 consumers and 40 pending entries`, with `7 values and ` before it and `, plus 30 delayed
+/// entries` after it if there are any.
+impl fmt::Display for Totals {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.values > 0 {
+            write!(out, "{} and ", counted(self.values, "value", "values"))?;
+        }
+        let StreamTotals { entries, groups, consumers, pending } = self.of_streams;
+        write!(
+            out,
+            "{} with {}, {}, {} and {}",
+            counted(self.streams, "stream", "streams"),
+            counted(entries, "entry", "entries"),
+            counted(groups, "group", "groups"),
+            counted(consumers, "consumer", "consumers"),
+            counted(pending, "pending entry", "pending entries"),
+        )?;
+        if self.delayed > 0 {
+            write!(out, ", plus {}", counted(self.delayed, "delayed entry", "delayed entries"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Counts keys, and remembers the names of the first ones.
+pub(crate) struct SomeNames {
+    pub count: u64,
+    pub names: Vec<String>,
+    names_max: usize,
+}
+
+impl SomeNames {
+    pub fn up_to(names_max: usize) -> Self {
+        Self { count: 0, names: Vec::new(), names_max }
+    }
+
+    pub fn add(&mut self, name: impl FnOnce() -> String) {
+        self.count += 1;
+        if self.names.len() < self.names_max {
+            self.names.push(name());
+        }
+    }
+
+    /// `and 7 more`, unless all are named.
+    pub fn rest(&self) -> Option<String> {
+        let rest = self.count - self.names.len() as u64;
+        (rest > 0).then(|| format!("and {} more", human::count(rest)))
     }
 }
 

@@ -7,11 +7,13 @@
 pub(crate) mod existing;
 pub(crate) mod loader;
 pub(crate) mod merge;
+mod merge_report;
 mod policies;
+mod restored;
 
-use std::collections::BTreeSet;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
@@ -22,21 +24,24 @@ use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_commands::command::{MergeMode, MergeResult};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
-use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
 
 use crate::arguments::RestoreArguments;
-use crate::catalog::{Catalog, ListedStream, encoded};
+use crate::catalog::Catalog;
 use crate::chain::{Chain, Policies};
-use crate::loads::Target;
+use crate::listing::{ListedStream, encoded};
+use crate::loads::{Target, split_into_calls};
+use crate::progress::Progress;
 use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{
-    counted, delayed, stream_name, totals, users_and_settings, warn_of_future, warn_of_missing,
+    SomeNames, counted, stream_name, users_and_settings, warn_of_future, warn_of_missing,
     warn_of_unfinished_restore,
 };
 use crate::restore::existing::{Mode, first_existing};
 use crate::restore::loader::{Loader, find_progress};
+use crate::restore::merge_report::MergeReport;
+use crate::restore::restored::Restored;
 
 const UNFINISHED: &str = "the restore is unfinished (to resume it, run the same command again)";
 /// How many of the skipped streams are named.
@@ -60,6 +65,39 @@ pub fn restore<'a>(
     }
 }
 
+/// The checked backup, and what is to be restored of it.
+struct Source<'a> {
+    chain: &'a Chain,
+    catalog: &'a Catalog,
+    selection: &'a Selection,
+    policies: &'a Policies,
+    /// The size of the selected records.
+    bytes: u64,
+}
+
+impl Source<'_> {
+    /// Only one batch of keys is in memory at a time.
+    fn batches(&self) -> impl Iterator<Item = io::Result<Vec<ListedStream>>> {
+        // A name keeps its part of the catalog in memory, however few of those keys are selected.
+        let detached = |listed: ListedStream| ListedStream { key: listed.key.detached(), ..listed };
+        let streams = self.selection.streams(self.catalog).map(move |listed| listed.map(detached));
+        let size = |listed: &io::Result<ListedStream>| {
+            listed.as_ref().map_or(0, |it| it.key.name().len() + size_of_val(&it.spans[..]))
+        };
+        split_into_calls(streams, size).map(|batch| batch.into_iter().collect())
+    }
+
+    fn targets<'a>(&self, batch: &'a [ListedStream]) -> Vec<Target<'a>> {
+        let target = |listed| {
+            let mut target = Target::new(listed, self.selection.prefix.as_deref().unwrap_or_default());
+            target.drops_retention =
+                self.selection.no_retention && policies::retention(&target, self.policies).is_some();
+            target
+        };
+        batch.iter().map(target).collect()
+    }
+}
+
 async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> anyhow::Result<()> {
     let started = Instant::now();
     let chain = Chain::open(&arguments.files)?;
@@ -69,17 +107,15 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     }
     let catalog = latest.catalog()?;
     let selection = Selection::of(arguments);
-    let mut targets = selection.targets(&catalog)?;
-    let policies = chain.check(targets.iter().map(|target| target.listed))?;
-    for target in &mut targets {
-        target.drops_retention = selection.no_retention && policies::retention(target, &policies).is_some();
-    }
+    let bytes = selection.bytes_in(&catalog)?;
+    let policies = chain.check(selection.streams(&catalog), bytes)?;
     let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
+    let source =
+        Source { chain: &chain, catalog: &catalog, selection: &selection, policies: &policies, bytes };
     let selection_id = selection.id(latest.id());
     if arguments.merge {
         let id = selection_id ^ if arguments.dry_run { DRY_RUN_ID } else { MERGE_ID };
-        let mode = merge::mode(arguments.dry_run);
-        return run_merge(&remote, &chain, targets, &policies, mode, id, started).await;
+        return run_merge(&remote, &source, merge::mode(arguments.dry_run), id, started).await;
     }
     let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
     let mode = match interrupted {
@@ -87,41 +123,73 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
             say!("continuing an interrupted restore");
             mode
         }
-        None => begin(&remote, &selection, &chain, &targets).await?,
+        None => begin(&remote, &source).await?,
     };
-    let mut loader = Loader::new(&remote, &chain, mode);
-    match mode {
-        Mode::SkipExisting => loader.skip_existing(&mut targets).await.context(UNFINISHED)?,
-        Mode::Exclusive if interrupted.is_some() => {
-            find_progress(&remote, targets.iter_mut()).await.context(UNFINISHED)?;
-        }
-        Mode::Exclusive => {}
-    }
-    loader.load(&targets).await.context(UNFINISHED)?;
+    let (restored, skipped) =
+        load(&remote, &source, mode, interrupted.is_some()).await.context(UNFINISHED)?;
     remote.propose(&Command::EndRestore(mode.restore_id(selection_id))).await.context(UNFINISHED)?;
     let metadata = if selection.includes_metadata(mode) {
         users_and_settings(&latest.topology)
     } else {
         "no users or settings".to_owned()
     };
-    targets.retain(|target| !loader.skipped.contains(&target.key));
-    report(&targets, &policies, &metadata);
-    report_skipped(&loader.skipped, interrupted.is_some());
-    report_end(latest, &targets, &policies, started);
+    restored.report(&metadata);
+    report_skipped(&skipped, interrupted.is_some());
+    report_end(latest, &restored, started);
     ensure!(
-        selection.skip_existing || loader.skipped.is_empty(),
+        selection.skip_existing || skipped.count == 0,
         "only the missing streams were restored, because the others exist and may differ from the backup. Add \
          --skip-existing if that is intended; otherwise delete or rename them, and run the command again"
     );
     Ok(())
 }
 
+/// Returns what was restored, and the keys that were skipped.
+async fn load(
+    remote: &RemoteCluster,
+    source: &Source<'_>,
+    mode: Mode,
+    is_resumed: bool,
+) -> anyhow::Result<(Restored, SomeNames)> {
+    let progress = Progress::new("restoring", source.bytes);
+    let mut restored = Restored::default();
+    let mut skipped = SomeNames::up_to(SKIPPED_NAMES_MAX);
+    let mut has_modified = false;
+    for batch in source.batches() {
+        let batch = batch?;
+        let mut targets = source.targets(&batch);
+        let mut loader = Loader::new(remote, source.chain, mode);
+        match mode {
+            Mode::SkipExisting => loader.skip_existing(&mut targets).await?,
+            Mode::Exclusive if is_resumed => find_progress(remote, targets.iter_mut()).await?,
+            Mode::Exclusive => {}
+        }
+        let missing: u64 = targets.iter().map(Target::missing_bytes).sum();
+        progress.advance(batch.iter().map(ListedStream::bytes).sum::<u64>() - missing);
+        loader.load(&targets, &progress).await?;
+        for target in targets.iter().filter(|target| !loader.skipped.contains(&target.key)) {
+            restored.add(target, source.policies);
+        }
+        for key in &loader.skipped {
+            skipped.add(|| stream_name(key));
+        }
+        for key in &loader.modified {
+            progress.clear();
+            say_err!("changed by a client during the restore: {}", stream_name(key));
+            has_modified = true;
+        }
+    }
+    ensure!(
+        !has_modified,
+        "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
+    );
+    Ok((restored, skipped))
+}
+
 /// Repeating a merge changes nothing, so an interrupted one simply starts again.
 async fn run_merge(
     remote: &RemoteCluster,
-    chain: &Chain,
-    targets: Vec<Target<'_>>,
-    policies: &Policies,
+    source: &Source<'_>,
     mode: MergeMode,
     id: u64,
     started: Instant,
@@ -130,32 +198,42 @@ async fn run_merge(
     // A cluster that cannot merge must not be left with an unfinished restore.
     remote.prepare_merges(&[]).await?;
     remote.propose(&Command::BeginRestore(id)).await?;
-    let results = merge::merge(remote, chain, &targets, mode).await.context(UNFINISHED)?;
+    let progress = Progress::new("merging", source.bytes);
+    let mut restored = Restored::default();
+    let mut existing = MergeReport::default();
+    for batch in source.batches() {
+        let batch = batch.context(UNFINISHED)?;
+        let targets = source.targets(&batch);
+        let results =
+            merge::merge(remote, source.chain, &targets, mode, &progress).await.context(UNFINISHED)?;
+        for (target, result) in targets.iter().zip(results) {
+            if result == MergeResult::Created {
+                restored.add(target, source.policies);
+            } else {
+                existing.add(target, &result, source.policies);
+            }
+        }
+    }
+    drop(progress);
     remote.propose(&Command::EndRestore(id)).await.context(UNFINISHED)?;
-    let (created, existing): (Vec<_>, Vec<_>) =
-        targets.into_iter().zip(results).partition(|(_, result)| *result == MergeResult::Created);
-    let restored: Vec<_> = created.into_iter().map(|(target, _)| target).collect();
     if mode == MergeMode::DryRun {
         say!("dry run: nothing was changed");
-        say!(
-            "would restore {}",
-            totals(restored.iter().map(|target| target.listed).filter(|it| !has_expired(it)))
-        );
-        return merge::report(&existing, policies, mode);
+        say!("would restore {}", restored.alive);
+        return existing.report(mode);
     }
-    report(&restored, policies, "no users or settings");
-    let merged = merge::report(&existing, policies, mode);
-    report_end(chain.latest(), &restored, policies, started);
+    restored.report("no users or settings");
+    let merged = existing.report(mode);
+    report_end(source.chain.latest(), &restored, started);
     merged
 }
 
-fn report_end(latest: &BackupFile, restored: &[Target<'_>], policies: &Policies, started: Instant) {
+fn report_end(latest: &BackupFile, restored: &Restored, started: Instant) {
     say!(
         "the data is as of {} UTC; the restore took {:.1} s",
         human::utc(latest.summary.moment.get()),
         started.elapsed().as_secs_f64()
     );
-    policies::report(restored, policies);
+    restored.policies.report();
     warn_of_future(latest.summary.moment);
     warn_of_missing(&latest.summary.missing_shards);
     warn_of_unfinished_restore(&latest.topology);
@@ -239,33 +317,43 @@ impl Selection {
             ))
     }
 
-    fn targets<'a>(&self, catalog: &'a Catalog) -> anyhow::Result<Vec<Target<'a>>> {
-        let matches = |pattern: &Bytes, listed: &ListedStream| glob_matches(pattern, listed.key.name());
-        if let Some(unmatched) =
-            self.patterns.iter().find(|pattern| !catalog.streams().any(|listed| matches(pattern, listed)))
-        {
+    fn streams(&self, catalog: &Catalog) -> impl Iterator<Item = io::Result<ListedStream>> {
+        let is_chosen = |listed: &ListedStream| {
+            self.patterns.is_empty()
+                || self.patterns.iter().any(|pattern| glob_matches(pattern, listed.key.name()))
+        };
+        catalog.streams().filter(move |listed| listed.as_ref().map_or(true, is_chosen))
+    }
+
+    /// The size of the selected records.
+    ///
+    /// # Errors
+    /// Also if a pattern matches no key.
+    fn bytes_in(&self, catalog: &Catalog) -> anyhow::Result<u64> {
+        if self.patterns.is_empty() {
+            return Ok(catalog.record_bytes());
+        }
+        let mut unmatched = self.patterns.clone();
+        let mut bytes = 0;
+        for listed in self.streams(catalog) {
+            let listed = listed?;
+            unmatched.retain(|pattern| !glob_matches(pattern, listed.key.name()));
+            bytes += listed.bytes();
+        }
+        if let Some(pattern) = unmatched.first() {
             bail!(
                 "no key in the backup matches '{}': `rivermark backup --verify` lists its streams",
-                rivermark_output::printable(unmatched)
+                rivermark_output::printable(pattern)
             );
         }
-        let is_chosen = |listed: &&ListedStream| {
-            self.patterns.is_empty() || self.patterns.iter().any(|pattern| matches(pattern, listed))
-        };
-        let prefix = self.prefix.as_deref().unwrap_or_default();
-        Ok(catalog.streams().filter(is_chosen).map(|listed| Target::new(listed, prefix)).collect())
+        Ok(bytes)
     }
 }
 
 /// Records a new restore in the cluster, unless existing streams are a reason to refuse it.
-async fn begin(
-    remote: &RemoteCluster,
-    selection: &Selection,
-    chain: &Chain,
-    targets: &[Target<'_>],
-) -> anyhow::Result<Mode> {
-    let conflict =
-        if selection.skip_existing { None } else { find_conflict(remote, selection, targets).await? };
+async fn begin(remote: &RemoteCluster, source: &Source<'_>) -> anyhow::Result<Mode> {
+    let Source { selection, chain, .. } = source;
+    let conflict = if selection.skip_existing { None } else { find_conflict(remote, source).await? };
     let mode = Mode::choose(selection.skip_existing, selection.prefix.as_deref(), conflict.is_some())
         .with_context(|| conflict.unwrap_or_default())?;
     check_upgrade_window(&remote.topology).map_err(anyhow::Error::msg)?;
@@ -278,12 +366,8 @@ async fn begin(
 }
 
 /// Returns the error message if the cluster has conflicting streams.
-async fn find_conflict(
-    remote: &RemoteCluster,
-    selection: &Selection,
-    targets: &[Target<'_>],
-) -> anyhow::Result<Option<String>> {
-    if selection.prefix.is_none() {
+async fn find_conflict(remote: &RemoteCluster, source: &Source<'_>) -> anyhow::Result<Option<String>> {
+    if source.selection.prefix.is_none() {
         let count = remote.count(Vec::new()).await?;
         return Ok((count > 0).then(|| {
             format!(
@@ -293,13 +377,16 @@ async fn find_conflict(
             )
         }));
     }
-    Ok(first_existing(remote, targets).await?.map(|key| {
-        format!(
-            "the stream {} exists, so nothing was restored. Choose another prefix, delete the stream, or add \
-             --skip-existing to restore only the missing streams",
-            stream_name(key)
-        )
-    }))
+    for batch in source.batches() {
+        if let Some(key) = first_existing(remote, &source.targets(&batch?)).await? {
+            return Ok(Some(format!(
+                "the stream {} exists, so nothing was restored. Choose another prefix, delete the stream, or add \
+                 --skip-existing to restore only the missing streams",
+                stream_name(key)
+            )));
+        }
+    }
+    Ok(None)
 }
 
 async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::Result<()> {
@@ -344,41 +431,17 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
     Ok(())
 }
 
-fn report_skipped(skipped: &BTreeSet<StreamKey>, was_interrupted: bool) {
-    if skipped.is_empty() {
+fn report_skipped(skipped: &SomeNames, was_interrupted: bool) {
+    if skipped.count == 0 {
         return;
     }
     let note =
         if was_interrupted { ", including any that the interrupted restore had completed" } else { "" };
-    say!("skipped {}{note}", counted(skipped.len() as u64, "key that exists", "keys that exist"));
-    for key in skipped.iter().take(SKIPPED_NAMES_MAX) {
-        say!("  already exists: {}", stream_name(key));
+    say!("skipped {}{note}", counted(skipped.count, "key that exists", "keys that exist"));
+    for name in &skipped.names {
+        say!("  already exists: {name}");
     }
-    if skipped.len() > SKIPPED_NAMES_MAX {
-        say!("  and {} more", human::count((skipped.len() - SKIPPED_NAMES_MAX) as u64));
-    }
-}
-
-fn has_expired(listed: &&ListedStream) -> bool {
-    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-    listed.outline.deadline.is_some_and(|deadline| u128::from(deadline.get()) <= now_ms)
-}
-
-fn report(targets: &[Target<'_>], policies: &Policies, metadata: &str) {
-    let (expired, restored): (Vec<_>, Vec<_>) =
-        targets.iter().map(|target| target.listed).partition(has_expired);
-    say!(
-        "restored {}{}; {metadata}",
-        totals(restored.iter().copied()),
-        delayed(restored.iter().copied(), policies)
-    );
-    let values = expired.iter().filter(|listed| listed.is_value()).count();
-    for (count, one, many) in [
-        (expired.len() - values, "more stream has", "more streams have"),
-        (values, "more value has", "more values have"),
-    ] {
-        if count > 0 {
-            say!("{} expired since the backup", counted(count as u64, one, many));
-        }
+    if let Some(rest) = skipped.rest() {
+        say!("  {rest}");
     }
 }

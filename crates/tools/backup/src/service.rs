@@ -22,9 +22,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::ShardAccess;
-use crate::catalog::{decoded, encoded};
 use crate::coverage::STILL_MIGRATING;
 use crate::export::{Export, ExportResult};
+use crate::listing::{decoded, encoded};
 
 /// An entry of the maximum size, plus space for the stream metadata in a load.
 const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;

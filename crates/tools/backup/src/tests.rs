@@ -87,9 +87,12 @@ fn back_up_with(
     let base = since.map(|bytes| open(bytes).expect("a backup"));
     let known = base.as_ref().map(|base| base.catalog().expect("a catalog")).unwrap_or_default();
     let mut writer = Writer::new(Vec::new(), id, base.map(|base| base.lineage()).unwrap_or_default());
-    cut(machine.snapshot().stream_images(), known.streams().cloned(), blobs, &mut |piece| {
-        writer.add(&piece).map(drop)
-    })?;
+    cut(
+        machine.snapshot().stream_images(),
+        known.streams().map(|listed| listed.expect("in memory")),
+        blobs,
+        &mut |piece| writer.add(0, &piece).map(drop),
+    )?;
     Ok(finished(writer))
 }
 
@@ -101,14 +104,15 @@ fn open(bytes: &[u8]) -> anyhow::Result<BackupFile> {
 
 fn checked(files: &[Vec<u8>]) -> anyhow::Result<Chain> {
     let chain = Chain::of(files.iter().map(|bytes| open(bytes)).collect::<Result<_, _>>()?)?;
-    chain.check(chain.latest().catalog()?.streams())?;
+    chain.check(chain.latest().catalog()?.streams(), 0)?;
     Ok(chain)
 }
 
 fn loads(chain: &Chain, bytes_target: usize, mut held: impl FnMut(&Load) -> u64) -> Vec<Load> {
     let mut loads = Vec::new();
     for listed in chain.latest().catalog().expect("a catalog").streams() {
-        let mut target = Target::new(listed, b"");
+        let listed = listed.expect("in memory");
+        let mut target = Target::new(&listed, b"");
         target.held = held(&target.probe());
         loads.extend(
             target.loads(bytes_target, |span| chain.records(span)).map(|load| load.expect("checked")),

@@ -1,15 +1,16 @@
 //! `rivermark backup --verify`.
 
-use rivermark_commands::value::ValueType;
+use std::io;
 use std::path::PathBuf;
 
+use rivermark_commands::value::ValueType;
 use rivermark_output::{human, printable, say};
 use rivermark_stream::backup::Outline;
 
-use crate::catalog::ListedStream;
+use crate::catalog::Catalog;
 use crate::chain::{Chain, Policies};
 use crate::report::{
-    counted, delayed, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
+    Totals, counted, stream_name, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
 };
 
 pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
@@ -17,10 +18,27 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     let latest = chain.latest();
     let missing = chain.missing();
     let catalog = latest.catalog()?;
-    let policies = chain.check(catalog.streams().filter(|_| missing.is_none()))?;
-    let (values, streams) = catalog.streams().partition(|listed| listed.is_value());
-    list(streams, &policies);
-    list_values(&values);
+    let checked = catalog.streams().take_while(|_| missing.is_none());
+    let policies = chain.check(checked, if missing.is_none() { catalog.record_bytes() } else { 0 })?;
+    list(&catalog, &policies)?;
+    let mut totals = Totals::default();
+    let mut by_type = [Totals::default(); ValueType::ALL.len()];
+    for listed in catalog.streams() {
+        let listed = listed?;
+        totals.add_with_policy(&listed, policies.get(&listed.key));
+        if let Some(kind) = listed.outline.value_type {
+            by_type[kind as usize].add(&listed);
+        }
+    }
+    // There may be millions, so they are only counted.
+    for (kind, of_type) in ValueType::ALL.into_iter().zip(by_type).filter(|(_, of_type)| of_type.values > 0) {
+        say!(
+            "{} of type {}, {}",
+            counted(of_type.values, "value", "values"),
+            kind.name(),
+            human::bytes(of_type.bytes)
+        );
+    }
     for (name, _) in latest.topology.users().iter() {
         say!("user {}", printable(name));
     }
@@ -33,30 +51,13 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     warn_of_missing(&latest.summary.missing_shards);
     warn_of_unfinished_restore(&latest.topology);
     match missing {
-        None => say!(
-            "OK: {}{}; {}",
-            totals(catalog.streams()),
-            delayed(catalog.streams(), &policies),
-            users_and_settings(&latest.topology)
-        ),
+        None => say!("OK: {totals}; {}", users_and_settings(&latest.topology)),
         Some(missing) => say!("all checksums match. A restore also needs {missing}, which was not checked"),
     }
     Ok(())
 }
 
-/// There may be millions, so they are counted by type.
-fn list_values(values: &[&ListedStream]) {
-    for kind in ValueType::ALL {
-        let of_type = values.iter().filter(|listed| listed.outline.value_type == Some(kind));
-        if let keys @ 1.. = of_type.clone().count() as u64 {
-            let size = human::bytes(of_type.map(|listed| listed.bytes()).sum());
-            say!("{} of type {}, {size}", counted(keys, "value", "values"), kind.name());
-        }
-    }
-}
-
-fn list(mut streams: Vec<&ListedStream>, policies: &Policies) {
-    streams.sort_by_key(|listed| (listed.key.database(), listed.key.name()));
+fn list(catalog: &Catalog, policies: &Policies) -> io::Result<()> {
     let has_delayed = policies.values().any(|policy| policy.delayed > 0);
     let column = |text: &str| if has_delayed { format!(" {text:>9}") } else { String::new() };
     say!(
@@ -68,7 +69,7 @@ fn list(mut streams: Vec<&ListedStream>, policies: &Policies) {
         "size",
         "expires (UTC)"
     );
-    for listed in streams {
+    catalog.visit_by_name(|listed| {
         let Outline { totals, deadline, .. } = listed.outline;
         let [entries, groups, pending] = [totals.entries, totals.groups, totals.pending].map(human::count);
         let expires = deadline.map_or_else(|| "never".to_owned(), |deadline| human::utc(deadline.get()));
@@ -78,5 +79,5 @@ fn list(mut streams: Vec<&ListedStream>, policies: &Policies) {
             human::bytes(listed.bytes()),
             stream_name(&listed.key)
         );
-    }
+    })
 }

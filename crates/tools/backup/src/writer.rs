@@ -5,9 +5,11 @@ use std::io::{self, Write};
 use rivermark_cluster::Topology;
 use rivermark_types::UnixMillis;
 
-use crate::catalog::{Catalog, PieceLocation, Summary, decode_listing, encoded, listings};
+use crate::catalog::Catalog;
 use crate::frame::{Compressor, Header, Kind, PREAMBLE_BYTES, preamble};
+use crate::listing::{PieceLocation, Summary, decode_listing, encoded, listings};
 use crate::packing::Piece;
+use crate::report::Totals;
 
 pub(crate) struct Writer<W> {
     pub out: W,
@@ -40,26 +42,26 @@ impl<W: Write> Writer<W> {
         }
     }
 
-    /// Returns how many bytes of records the piece lists.
-    pub fn add(&mut self, piece: &Piece) -> io::Result<u64> {
+    /// Returns how many bytes of records the piece lists. The pieces of one run must be in the order of keys.
+    pub fn add(&mut self, run: u32, piece: &Piece) -> io::Result<u64> {
         let place = PieceLocation { file: self.earlier.len() as u32, offset: self.offset };
         if !piece.data.is_empty() {
             self.write(Kind::Piece, &piece.data)?;
         }
         let mut bytes = 0;
-        // The keys in the catalog would otherwise keep the whole message in memory.
-        for mut listed in decode_listing(&piece.listing.to_vec().into()).map_err(io::Error::other)? {
+        for listed in decode_listing(piece.listing.clone()) {
+            let mut listed = listed.map_err(io::Error::other)?;
             for span in listed.spans.iter_mut().filter(|span| span.piece == PieceLocation::ENCLOSED) {
                 span.piece = place;
             }
             bytes += listed.bytes();
-            self.catalog.add(listed);
+            self.catalog.add(run, &listed)?;
         }
         Ok(bytes)
     }
 
-    /// Returns the size of the file.
-    pub fn finish(&mut self, source: &BackupSource) -> io::Result<u64> {
+    /// Returns the size of the file, and what it holds.
+    pub fn finish(&mut self, source: &BackupSource) -> io::Result<(u64, Totals)> {
         let summary = Summary {
             earlier: self.earlier.clone(),
             moment: source.moment,
@@ -69,11 +71,13 @@ impl<W: Write> Writer<W> {
         let summary_offset = self.offset;
         let mut compressor = Compressor::new()?;
         self.write(Kind::Summary, &compressor.compress(&encoded(&summary))?)?;
-        for listing in listings(self.catalog.streams()) {
-            self.write(Kind::Listing, &compressor.compress(&listing)?)?;
+        let catalog = std::mem::take(&mut self.catalog);
+        let mut totals = Totals::default();
+        for listing in listings(catalog.streams().map(|listed| listed.inspect(|it| totals.add(it)))) {
+            self.write(Kind::Listing, &compressor.compress(&listing?)?)?;
         }
         self.write(Kind::End, &summary_offset.to_le_bytes())?;
-        Ok(self.offset)
+        Ok((self.offset, totals))
     }
 
     fn write(&mut self, kind: Kind, contents: &[u8]) -> io::Result<()> {

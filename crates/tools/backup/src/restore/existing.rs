@@ -8,7 +8,7 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_types::StreamKey;
 
-use crate::catalog::encoded;
+use crate::listing::encoded;
 use crate::loads::{Target, split_into_calls};
 use crate::remote::RemoteCluster;
 

@@ -2,17 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::ensure;
 use rivermark_cluster::Command;
 use rivermark_commands::command::Load;
-use rivermark_output::say_err;
 use rivermark_types::StreamKey;
 
 use crate::chain::Chain;
 use crate::loads::{LOAD_BYTES_TARGET, Target, split_into_calls};
 use crate::progress::Progress;
 use crate::remote::RemoteCluster;
-use crate::report::stream_name;
 use crate::restore::existing::{Mode, stream_restore_id, which_exist};
 
 /// Keeps track of the streams that were not loaded, or not completely.
@@ -25,7 +22,7 @@ pub(crate) struct Loader<'a> {
     /// The streams that exist and were left unchanged.
     pub skipped: BTreeSet<StreamKey>,
     /// The streams that a client changed while they were loaded.
-    modified: BTreeSet<StreamKey>,
+    pub modified: BTreeSet<StreamKey>,
 }
 
 impl<'a> Loader<'a> {
@@ -64,9 +61,8 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    pub async fn load(&mut self, targets: &[Target<'_>]) -> anyhow::Result<()> {
+    pub async fn load(&mut self, targets: &[Target<'_>], progress: &Progress) -> anyhow::Result<()> {
         let chain = self.chain;
-        let progress = Progress::new("restoring", targets.iter().map(Target::missing_bytes).sum());
         let loads = targets.iter().flat_map(|target| {
             target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)).map(move |load| Ok((target, load?)))
         });
@@ -87,14 +83,6 @@ impl<'a> Loader<'a> {
                 self.after_load(load, held.is_some()).await?;
             }
         }
-        drop(progress);
-        for key in &self.modified {
-            say_err!("changed by a client during the restore: {}", stream_name(key));
-        }
-        ensure!(
-            self.modified.is_empty(),
-            "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
-        );
         Ok(())
     }
 

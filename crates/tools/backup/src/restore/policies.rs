@@ -1,11 +1,11 @@
 //! Tells what the policies of restored streams will do, or no longer do.
 
 use rivermark_commands::policy::StreamPolicy;
-use rivermark_output::{human, printable, say, say_err};
+use rivermark_output::{printable, say, say_err};
 
 use crate::chain::Policies;
 use crate::loads::Target;
-use crate::report::{counted, stream_name};
+use crate::report::{SomeNames, counted, stream_name};
 
 /// How many streams a warning names.
 const NAMES_MAX: usize = 20;
@@ -33,52 +33,68 @@ pub(super) fn all_options(target: &Target<'_>, policies: &Policies) -> Option<St
     options.into_iter().flatten().reduce(|all, next| format!("{all} {next}"))
 }
 
-pub(super) fn report(targets: &[Target<'_>], policies: &Policies) {
-    let mut dropped = Vec::new();
-    let mut kept = Vec::new();
-    let mut importing = Vec::new();
-    for target in targets {
+pub(super) struct PolicyReport {
+    /// All are listed, because the cluster no longer has their options.
+    dropped: Vec<String>,
+    kept: SomeNames,
+    importing: SomeNames,
+}
+
+impl Default for PolicyReport {
+    fn default() -> Self {
+        Self {
+            dropped: Vec::new(),
+            kept: SomeNames::up_to(NAMES_MAX),
+            importing: SomeNames::up_to(NAMES_MAX),
+        }
+    }
+}
+
+impl PolicyReport {
+    pub fn add(&mut self, target: &Target<'_>, policies: &Policies) {
         if let Some(options) = retention(target, policies) {
-            let lines = if target.drops_retention { &mut dropped } else { &mut kept };
-            lines.push(format!("{}: {options}", stream_name(&target.key)));
+            let line = || format!("{}: {options}", stream_name(&target.key));
+            if target.drops_retention { self.dropped.push(line()) } else { self.kept.add(line) }
         }
         if policies.get(&target.listed.key).is_some_and(|policy| policy.is_importing) {
-            importing.push(stream_name(&target.key));
+            self.importing.add(|| stream_name(&target.key));
         }
     }
-    if !dropped.is_empty() {
-        // All are listed, because the cluster no longer has their options.
-        say!("retention is off in {}. To switch it on again, give XCFGSET these options:", streams(&dropped));
-        for line in &dropped {
-            say!("  {line}");
+
+    pub fn report(&self) {
+        if !self.dropped.is_empty() {
+            say!(
+                "retention is off in {}. To switch it on again, give XCFGSET these options:",
+                streams(self.dropped.len() as u64)
+            );
+            for line in &self.dropped {
+                say!("  {line}");
+            }
         }
+        warn(
+            &format!(
+                "retention applies to {}, and removes within seconds what has become too old since the backup. To keep all entries, restore \
+                 with --no-retention, after deleting these streams or --into another prefix",
+                streams(self.kept.count)
+            ),
+            &self.kept,
+        );
+        warn(
+            "the backup was taken during an import. Until you finish it or send XIMPORT END, policies stay suspended in",
+            &self.importing,
+        );
     }
-    warn(
-        &format!(
-            "retention applies to {}, and removes within seconds what has become too old since the backup. To keep all entries, restore \
-             with --no-retention, after deleting these streams or --into another prefix",
-            streams(&kept)
-        ),
-        &kept,
-    );
-    warn(
-        "the backup was taken during an import. Until you finish it or send XIMPORT END, policies stay suspended in",
-        &importing,
-    );
 }
 
-fn streams(lines: &[String]) -> String {
-    counted(lines.len() as u64, "restored stream", "restored streams")
+fn streams(count: u64) -> String {
+    counted(count, "restored stream", "restored streams")
 }
 
-fn warn(heading: &str, lines: &[String]) {
-    if !lines.is_empty() {
+fn warn(heading: &str, streams: &SomeNames) {
+    if streams.count > 0 {
         say_err!("warning: {heading}:");
     }
-    for line in lines.iter().take(NAMES_MAX) {
+    for line in streams.names.iter().chain(&streams.rest()) {
         say_err!("  {line}");
-    }
-    if lines.len() > NAMES_MAX {
-        say_err!("  and {} more", human::count((lines.len() - NAMES_MAX) as u64));
     }
 }

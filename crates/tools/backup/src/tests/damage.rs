@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use rivermark_fuzz::decoder;
 
 use super::*;
-use crate::catalog::{decoded, encoded};
 use crate::frame::{Compressor, PREAMBLE_BYTES, decompress};
+use crate::listing::{decoded, encoded};
 use crate::packing::Piece;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/");
@@ -101,7 +101,7 @@ fn damage_under_good_checksums_is_refused_or_restores() {
         let data =
             Compressor::new().and_then(|mut compressor| compressor.compress(&records)).expect("in memory");
         let mut writer = Writer::new(Vec::new(), 1, Vec::new());
-        let Ok(_) = writer.add(&Piece { data, listing }) else { return };
+        let Ok(_) = writer.add(0, &Piece { data, listing }) else { return };
         let Ok(chain) = checked(&[finished(writer)]) else { return };
         let outcomes = apply(&mut machine_after([]), loads(&chain, 1, |_| 0).into_iter().map(Command::Load));
         assert!(outcomes.iter().all(|outcome| matches!(outcome, Outcome::Integer(_))), "{outcomes:?}");

@@ -146,8 +146,8 @@ fn an_incremental_backup_recognises_blocks_that_have_migrated_beside_others_with
         apply(&mut unsharded, adding(name, numbers));
     }
     let mut writer = Writer::new(Vec::new(), 1, Vec::new());
-    for machine in &merge.shards {
-        let mut emit = |piece| writer.add(&piece).map(drop);
+    for (run, machine) in (0..).zip(&merge.shards) {
+        let mut emit = |piece| writer.add(run, &piece).map(drop);
         cut(machine.snapshot().stream_images(), std::iter::empty(), &NoBlobs, &mut emit).expect("in memory");
     }
     let full = finished(writer);

@@ -9,7 +9,8 @@ use rivermark_types::EntryId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX};
 
 use super::*;
-use crate::catalog::{Catalog, LISTED_SPANS_MAX, ListedStream, decode_listing, listings};
+use crate::catalog::Catalog;
+use crate::listing::{LISTED_SPANS_MAX, ListedStream, decode_listing, listings};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
@@ -95,16 +96,42 @@ fn a_stream_with_any_number_of_spans_is_listed_whole() {
     let catalog = open(&back_up(&machine_after([xadd(0, b"v")]), 1, None))
         .and_then(|file| file.catalog())
         .expect("intact");
-    let one = catalog.streams().next().expect("a stream");
+    let one = catalog.streams().next().expect("a stream").expect("in memory");
     for (count, frames) in
         [(0, 1), (LISTED_SPANS_MAX, 1), (LISTED_SPANS_MAX + 1, 1), (10 * LISTED_SPANS_MAX, 2)]
     {
         let listed = ListedStream { spans: vec![one.spans[0]; count], ..one.clone() };
-        let written = listings([&listed]);
+        let written: Vec<_> =
+            listings([Ok(listed.clone())].into_iter()).map(|it| it.expect("in memory")).collect();
         let mut read = Catalog::default();
-        for part in written.iter().flat_map(|listing| decode_listing(listing).expect("intact")) {
-            read.add(part);
+        for part in written.iter().cloned().flat_map(decode_listing) {
+            read.add(0, &part.expect("intact")).expect("in memory");
         }
-        assert!(written.len() == frames && read.streams().eq([&listed]), "{count} spans");
+        assert!(written.len() == frames && read.streams().flatten().eq([listed]), "{count} spans");
     }
+}
+
+#[test]
+fn a_catalog_merges_runs_that_are_larger_than_its_memory() {
+    let one = open(&back_up(&machine_after([xadd(0, b"v")]), 1, None))
+        .and_then(|file| file.catalog())
+        .expect("intact");
+    let one = one.streams().flatten().next().expect("a stream");
+    let keys = (0..60_000).map(|seed| StreamKey::new(Default::default(), noise(seed, 20)));
+    let mut all: Vec<_> = keys.map(|key| ListedStream { key, ..one.clone() }).collect();
+    all.sort_by(|one, other| one.key.cmp(&other.key));
+    let mut catalog = Catalog::default();
+    for (number, listed) in (0..).zip(&all) {
+        catalog.add(number % 7, listed).expect("it has a fallback");
+    }
+    assert!(catalog.streams().flatten().eq(all.iter().cloned()));
+
+    let regrouped =
+        catalog.with(&catalog, |listed| u32::from(listed.key.slot().get() % 2)).expect("readable");
+    let odd = all.iter().filter(|listed| listed.key.slot().get() % 2 == 1);
+    assert!(regrouped.run(1).flatten().eq(odd.cloned()), "equal spans are kept once");
+
+    let mut names = Vec::new();
+    catalog.visit_by_name(|listed| names.push(listed.key.name().clone())).expect("readable");
+    assert!(names.len() == all.len() && names.is_sorted());
 }

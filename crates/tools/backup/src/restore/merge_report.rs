@@ -1,0 +1,156 @@
+//! Describes what a merge has done to the keys that existed.
+
+use rivermark_commands::command::{Cursors, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup};
+use rivermark_output::{human, printable, say, say_err};
+
+use crate::chain::Policies;
+use crate::loads::Target;
+use crate::report::{SomeNames, counted, stream_name};
+use crate::restore::policies::all_options;
+
+/// How many of the merged streams are described.
+const STREAMS_SHOWN_MAX: usize = 50;
+
+pub(super) struct MergeReport {
+    streams: u64,
+    sum: Merged,
+    changed: usize,
+    details: Vec<String>,
+    differing: SomeNames,
+    /// One line for each key that is unchanged or incomplete.
+    failures: Vec<String>,
+}
+
+impl Default for MergeReport {
+    fn default() -> Self {
+        let differing = SomeNames::up_to(STREAMS_SHOWN_MAX);
+        Self {
+            streams: 0,
+            sum: Merged::default(),
+            changed: 0,
+            details: Vec::new(),
+            differing,
+            failures: Vec::new(),
+        }
+    }
+}
+
+impl MergeReport {
+    pub fn add(&mut self, target: &Target<'_>, result: &MergeResult, policies: &Policies) {
+        let name = || stream_name(&target.key);
+        match result {
+            MergeResult::Merged(got) => self.add_merged(target, got, policies),
+            MergeResult::Refused(refusal) => self.failures.push(format!("{}: {}", name(), explain(*refusal))),
+            MergeResult::Kept { is_equal: false } => self.differing.add(name),
+            MergeResult::Created | MergeResult::Kept { is_equal: true } => {}
+        }
+    }
+
+    fn add_merged(&mut self, target: &Target<'_>, got: &Merged, policies: &Policies) {
+        let name = stream_name(&target.key);
+        self.streams += 1;
+        self.sum.entries += got.entries;
+        self.sum.delayed += got.delayed;
+        self.sum.groups += got.groups;
+        if let left @ 1.. = target.listed.outline.totals.entries.saturating_sub(got.entries + got.present) {
+            let left = human::count(left);
+            self.failures
+                .push(format!("{left} of the entries of {name}, which belong after its first live one"));
+        }
+        if !got.is_change() {
+            return;
+        }
+        self.changed += 1;
+        let policy = all_options(target, policies).map(|options| {
+            format!("; the stream's own policy is not merged. To get it back, give XCFGSET: {options}")
+        });
+        // The cursors are needed to act on them, so they are all listed.
+        if self.changed <= STREAMS_SHOWN_MAX
+            || policy.is_some()
+            || !got.cursors.is_empty()
+            || !got.restored.is_empty()
+        {
+            self.details.push(format!("  {name}: {}{}", contents(got), policy.unwrap_or_default()));
+        }
+        describe_groups(got, &mut self.details);
+    }
+
+    /// # Errors
+    /// Some keys are unchanged or incomplete.
+    pub fn report(&self, mode: MergeMode) -> anyhow::Result<()> {
+        let streams = counted(self.streams, "stream that exists", "streams that exist");
+        let verb = if mode == MergeMode::DryRun { "would merge" } else { "merged" };
+        say!("{verb} {} into {streams}", contents(&self.sum));
+        for line in &self.details {
+            say!("{line}");
+        }
+        if self.differing.count > 0 {
+            let values = counted(self.differing.count, "live value that differs", "live values that differ");
+            say!(
+                "kept {values} from the backup. To get the backup's under other names, restore with --match and --into"
+            );
+        }
+        for name in &self.differing.names {
+            say!("  {name}");
+        }
+        for failure in &self.failures {
+            say_err!("not merged: {failure}");
+        }
+        anyhow::ensure!(
+            self.failures.is_empty(),
+            "{} unchanged or incomplete. To get the backup's entries under another name, restore with --match and --into",
+            counted(self.failures.len() as u64, "key is", "keys are")
+        );
+        Ok(())
+    }
+}
+
+fn describe_groups(got: &Merged, lines: &mut Vec<String>) {
+    for RestoredGroup { group, has_policy, policy_differs, cursor } in &got.restored {
+        let group = printable(group.as_bytes());
+        if *has_policy {
+            lines.push(format!("    group {group} gets its saved policy"));
+        }
+        if *policy_differs {
+            lines.push(format!(
+                "    group {group} keeps its live policy, which differs from the saved one, and now applies to the saved jobs"));
+        }
+        if let Some((cursor, pending)) = cursor {
+            let pending = counted(*pending, "pending entry", "pending entries");
+            lines.push(format!(
+                "    group {group} has read nothing, so it gets its saved cursor {cursor} and {pending}"
+            ));
+        }
+    }
+    for Cursors { group, live, saved, first_pending } in &got.cursors {
+        let group = printable(group.as_bytes());
+        let next = first_pending.or(saved.successor()).unwrap_or(*saved);
+        lines.push(format!(
+            "    group {group} stays at {live}; in the backup it was at {saved}, and had finished everything before {next}"));
+    }
+}
+
+fn contents(got: &Merged) -> String {
+    let delayed = (got.delayed > 0).then(|| counted(got.delayed, "delayed entry", "delayed entries"));
+    let delayed = delayed.map(|delayed| format!(", {delayed}")).unwrap_or_default();
+    format!(
+        "{}{delayed} and {}",
+        counted(got.entries, "entry", "entries"),
+        counted(got.groups, "group", "groups")
+    )
+}
+
+fn explain(refusal: MergeRefusal) -> &'static str {
+    match refusal {
+        MergeRefusal::Incomplete => "a client keeps changing or deleting its temporary key `{N}merging:…`",
+        MergeRefusal::Changed => "it was trimmed or replaced meanwhile. Stop what trims it, and merge again",
+        MergeRefusal::Diverged => {
+            "it has other entries under the backup's ids, or ends before the backup does"
+        }
+        MergeRefusal::Retention => {
+            "its retention would remove the entries again. Switch that off with `rivermark policy set`, and merge again"
+        }
+        MergeRefusal::WrongType => "the live key has another type",
+        MergeRefusal::Suspended => "it is being imported, or was in the backup, or has damaged entries",
+    }
+}

@@ -1,0 +1,40 @@
+//! Counts the keys that a restore has created, for its report.
+
+use std::time::SystemTime;
+
+use rivermark_output::say;
+
+use crate::chain::Policies;
+use crate::loads::Target;
+use crate::report::{Totals, counted};
+use crate::restore::policies::PolicyReport;
+
+#[derive(Default)]
+pub(super) struct Restored {
+    pub alive: Totals,
+    expired: Totals,
+    pub policies: PolicyReport,
+}
+
+impl Restored {
+    pub fn add(&mut self, target: &Target<'_>, policies: &Policies) {
+        let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        let has_expired =
+            target.listed.outline.deadline.is_some_and(|deadline| u128::from(deadline.get()) <= now_ms);
+        let totals = if has_expired { &mut self.expired } else { &mut self.alive };
+        totals.add_with_policy(target.listed, policies.get(&target.listed.key));
+        self.policies.add(target, policies);
+    }
+
+    pub fn report(&self, metadata: &str) {
+        say!("restored {}; {metadata}", self.alive);
+        for (count, one, many) in [
+            (self.expired.streams, "more stream has", "more streams have"),
+            (self.expired.values, "more value has", "more values have"),
+        ] {
+            if count > 0 {
+                say!("{} expired since the backup", counted(count, one, many));
+            }
+        }
+    }
+}
