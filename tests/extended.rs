@@ -6,4 +6,5 @@ mod compat;
 mod compose;
 mod import;
 mod redis_rs;
+mod sizing;
 mod tidy;

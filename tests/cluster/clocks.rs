@@ -1,4 +1,4 @@
-//! Real nodes whose clocks were all ahead.
+//! Real nodes whose clocks are or were ahead.
 
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -64,7 +64,7 @@ fn a_time_that_is_ahead_keeps_running_holds_up_resharding_and_is_reset_for_good(
 }
 
 #[test]
-fn no_key_is_moved_or_restored_into_a_shard_where_it_would_expire() {
+fn no_key_is_moved_restored_or_imported_into_a_shard_where_it_would_expire() {
     let cluster = Cluster::start_with(1, 2, "enable-debug-command = \"yes\"");
     let tool = |line: &str| {
         let address = format!("--address=127.0.0.1:{}", cluster.http_port(0));
@@ -82,6 +82,14 @@ fn no_key_is_moved_or_restored_into_a_shard_where_it_would_expire() {
     });
     assert!(tool("restore --merge before.backup").contains("reset-time"));
     run(&cluster, "SET b token PX 600000");
+    let source = Cluster::start(1, 1);
+    let [from, to] = [&source, &cluster].map(|it| format!("redis://127.0.0.1:{}", it.port(0)));
+    let imported =
+        Command::new(binary()).args(["import", "--values", &from, "--to", &to]).output().expect("it runs");
+    assert!(
+        imported.status.code() == Some(2) && String::from_utf8_lossy(&imported.stderr).contains("reset-time"),
+        "{imported:?}"
+    );
     // The other shard is ahead too if it has happened to commit something meanwhile.
     let holder = if run(&cluster, "RENAME b {a}b").is_error() { "b" } else { "{a}b" };
     assert_eq!(run(&cluster, &format!("EXISTS {holder}")), Reply::Integer(1));
@@ -89,4 +97,29 @@ fn no_key_is_moved_or_restored_into_a_shard_where_it_would_expire() {
     assert_eq!(tool("restore --merge before.backup"), "");
     assert!(!run(&cluster, "RENAME a {b}a").is_error());
     assert_eq!(run(&cluster, "GET {b}a").text().as_deref(), Some("token"));
+}
+
+#[test]
+fn no_shard_is_left_to_a_wrong_clock_unless_the_operator_accepts_it() {
+    let cluster = Cluster::start_with(3, 1, "enable-debug-command = \"yes\"");
+    let refusal = |arguments: &[&str]| {
+        let output = cluster.operate(arguments);
+        assert!(!output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    // Too little for the comparison with this machine, so only the node's memory of its peers shows it.
+    run(&cluster, "DEBUG SET-CLOCK-SKEW 30500");
+    cluster.wait_until("the status reports the clock", |it| {
+        it.status(0)["findings"].to_string().contains("the clock of node 1")
+    });
+    assert!(refusal(&["set-replication", "1", "--force"]).contains("the clock of node 1 is 30 s ahead"));
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster
+        .wait_until("no peer is left to compare with", |it| it.status(0)["nodes"][0]["clock_ahead_ms"] == 0);
+    assert!(refusal(&["recover", "0", "--accept-data-loss"]).contains("the clock of node 1 is 30 s ahead"));
+    expect_success(&cluster.operate(&["recover", "0", "--accept-data-loss", "--accept-wrong-clock"]));
+    assert!(refusal(&["recover", "1", "--accept-data-loss"]).contains("--accept-wrong-clock"));
+    run(&cluster, "DEBUG SET-CLOCK-SKEW 0");
+    expect_success(&cluster.operate(&["recover", "1", "--accept-data-loss"]));
 }

@@ -185,3 +185,16 @@ fn the_clients_of_all_nodes_pop_in_order_through_a_failover_and_meet_their_own_n
     assert!(is_error(&run(follower, "EVAL redis.call('SET','k',2) 0"), "OOM"));
     assert!(run(follower, "EVAL redis.call('DEL','k') 0").is_null());
 }
+
+#[test]
+fn a_script_that_needs_all_keys_keeps_the_only_shard_from_being_split() {
+    let cluster = Cluster::start(1, 1);
+    let reply = cluster.connect(0).command(&["EVAL", "return redis.call('DBSIZE')", "0"]).expect("a reply");
+    assert_eq!(reply, Reply::Integer(0));
+    let refused = cluster.operate(&["reshard", "2"]);
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("a script on node 1 called DBSIZE"),
+        "{refused:?}"
+    );
+    expect_success(&cluster.operate(&["reshard", "2", "--force"]));
+}

@@ -10,6 +10,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 use rivermark_tests::{Cluster, Connection, Reply};
 
 use rivermark_tests::load::{Load, verify};
+use rustix::process::Signal;
 
 /// The output of `redis-cli --tls`.
 fn redis_cli(cluster: &Cluster, node: u16, certificate: &str, command: &[&str]) -> String {
@@ -50,19 +51,67 @@ fn nodes_that_trust_certificates_fail_over_like_others() {
     }
 }
 
-/// Creates a CA that no node trusts, and a node certificate signed by it, in `directory`.
+/// Creates a CA that no node trusts, and two node certificates signed by it, in `directory`.
 fn create_foreign_authority(directory: &Path) {
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a CA");
-    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
-    params.extended_key_usages = vec![ServerAuth, ClientAuth];
-    let key = KeyPair::generate().expect("a key");
-    let certificate = params.signed_by(&key, &issuer).expect("signed");
-    let put = |name: &str, text: String| fs::write(directory.join(name), text).expect("written");
-    put("foreign-ca.crt", issuer.pem());
-    put("foreign.crt", certificate.pem());
-    put("foreign.key", key.serialize_pem());
+    let put = |name: String, text: String| fs::write(directory.join(name), text).expect("written");
+    put("foreign-ca.crt".to_owned(), issuer.pem());
+    for (name, host) in [("foreign", "127.0.0.1"), ("misnamed", "queue.example")] {
+        let mut params = CertificateParams::new([host.to_owned()]).expect("a name");
+        params.extended_key_usages = vec![ServerAuth, ClientAuth];
+        let key = KeyPair::generate().expect("a key");
+        put(format!("{name}.crt"), params.signed_by(&key, &issuer).expect("signed").pem());
+        put(format!("{name}.key"), key.serialize_pem());
+    }
+}
+
+#[test]
+fn a_certificate_that_peers_would_refuse_is_a_finding_before_any_restart() {
+    let mut cluster = Cluster::start_tls(3, 1);
+    let directory = cluster.data().join("tls");
+    create_foreign_authority(&directory);
+    let read = |name: &str| fs::read_to_string(directory.join(name)).expect("a file of ours");
+    let both = read("ca.crt") + &read("foreign-ca.crt");
+    fs::write(directory.join("both.crt"), &both).expect("written");
+    cluster.kill(0);
+    let path = directory.join("both.crt").to_string_lossy().into_owned();
+    cluster.configure(0, |config| drop(config.insert("tls-ca-cert-file".to_owned(), path.into())));
+    cluster.restart(0);
+    cluster.wait_until_healthy();
+    let install = |name: &str| {
+        for kind in ["crt", "key"] {
+            fs::write(directory.join(format!("node-1.{kind}")), read(&format!("{name}.{kind}")))
+                .expect("written");
+        }
+        cluster.signal(0, Signal::HUP);
+    };
+    let expect = |finding: &str| {
+        cluster.wait_until(finding, |it| it.status(1)["findings"].to_string().contains(finding))
+    };
+
+    install("foreign");
+    expect("node 2 refuses this node's certificate");
+    fs::write(directory.join("ca.crt"), both).expect("written");
+    for node in [1, 2] {
+        cluster.signal(node, Signal::HUP);
+    }
+    cluster.wait_until_healthy();
+
+    install("misnamed");
+    expect("lack 127.0.0.1");
+    cluster.kill(2);
+    install("foreign");
+    cluster.wait_until("an unreachable peer is no reason", |it| {
+        !it.status(1)["findings"].to_string().contains("certificate")
+    });
+
+    fs::write(directory.join("node-1.key"), read("misnamed.key")).expect("written");
+    for _ in 0..2 {
+        cluster.signal(0, Signal::HUP);
+    }
+    expect("cannot use its files");
 }
 
 #[test]

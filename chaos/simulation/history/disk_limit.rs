@@ -1,4 +1,5 @@
-//! Checks `maxdisk`: when history fills it, producers are refused and consumers go on, and a trim makes room again.
+//! Checks `maxdisk`: when history fills it, producers are refused and consumers go on, and a trim makes room again. When
+//! values fill it, deleting half of them does.
 //!
 //! This runs on the repaired cluster, because the limit would make the other clients' writes fail.
 
@@ -22,6 +23,8 @@ const ADD_PAUSE: Duration = Duration::from_millis(40);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Disk space must come back within this time of a trim.
 const FREED_WITHIN: Duration = Duration::from_secs(60);
+/// Writes are refused only for a moment if a snapshot can free the log.
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3);
 const REFUSAL: &str = "OOM A node's disk is nearly full";
 
 /// Returns a finding if the limit does not hold, or holds back too much.
@@ -32,7 +35,10 @@ pub async fn check(nodes: u64, seed: u64) -> Result<Option<String>> {
     let mut client = connect(1).await?;
     ask(&mut client, &["XGROUP", "CREATE", KEY, "group", "0", "MKSTREAM"]).await?;
     set_limit(nodes, LIMIT_BYTES).await?;
-    let finding = fill_and_trim(&mut client, &mut StdRng::seed_from_u64(seed)).await?;
+    let mut finding = fill_and_trim(&mut client, &mut StdRng::seed_from_u64(seed)).await?;
+    if finding.is_none() {
+        finding = fill_and_delete_values(&mut client).await?;
+    }
     set_limit(nodes, 0).await?;
     Ok(finding.map(|what| format!("maxdisk: {what}")))
 }
@@ -79,6 +85,40 @@ async fn fill_and_trim(client: &mut Connection, random: &mut StdRng) -> Result<O
             return Ok(Some(format!("{FREED_WITHIN:?} after the stream was emptied, XADD got {error}")));
         }
         sleep(RETRY_PAUSE).await;
+    }
+    Ok(None)
+}
+
+async fn fill_and_delete_values(client: &mut Connection) -> Result<Option<String>> {
+    let key = |number: usize| format!("{{{KEY}}}{number}");
+    let value = vec![1; VALUE_BYTES];
+    let mut stored = 0;
+    let mut accepted_at = Instant::now();
+    while accepted_at.elapsed() < SNAPSHOT_WITHIN {
+        match client.command(&[b"SET", key(stored).as_bytes(), &value]).await? {
+            Wire::Error(error) if error.starts_with(REFUSAL) => sleep(RETRY_PAUSE).await,
+            Wire::Error(error) => return Ok(Some(format!("after {stored} values, SET got {error}"))),
+            _ => (stored, accepted_at) = (stored + 1, Instant::now()),
+        }
+        if stored * VALUE_BYTES > LIMIT_BYTES {
+            return Ok(Some(format!("{stored} values of {VALUE_BYTES} bytes were accepted")));
+        }
+        sleep(ADD_PAUSE).await;
+    }
+    for number in 0..stored.div_ceil(2) {
+        ask(client, &["DEL", &key(number)]).await?;
+    }
+    let deadline = Instant::now() + FREED_WITHIN;
+    while let Wire::Error(error) = client.command(&[b"SET", key(0).as_bytes(), b"value"]).await? {
+        if Instant::now() >= deadline {
+            return Ok(Some(format!(
+                "{FREED_WITHIN:?} after half of {stored} values were deleted, SET got {error}"
+            )));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+    for number in 0..stored {
+        ask(client, &["DEL", &key(number)]).await?;
     }
     Ok(None)
 }

@@ -56,6 +56,7 @@ pub const REDIS: Tool = debian("redis-server", "redis-server --version");
 pub const REDIS_CLI: Tool = debian("redis-tools", "redis-cli --version && redis-benchmark --version");
 pub const STRACE: Tool = debian("strace", "strace --version");
 pub const VALGRIND: Tool = debian("valgrind", "valgrind --version");
+pub const E2FSPROGS: Tool = debian("e2fsprogs", "mkfs.ext4 -V");
 pub const IPROUTE: Tool = debian("iproute2", "ip -V && tc -Version");
 pub const OPENSSL: Tool = debian("openssl", "openssl version");
 pub const PROMETHEUS: Tool = debian("prometheus", "prometheus --version");
@@ -115,7 +116,7 @@ pub const CONTROL_PLANE: Tool =
 
 /// What `cargo xtask test` needs, each after the tools that install it.
 pub fn for_tests() -> Vec<Tool> {
-    let debian = [REDIS, STRACE, VALGRIND, IPROUTE, OPENSSL, PROMETHEUS, PROMTOOL, CHROMIUM, VENV];
+    let debian = [REDIS, STRACE, VALGRIND, E2FSPROGS, IPROUTE, OPENSSL, PROMETHEUS, PROMTOOL, CHROMIUM, VENV];
     let conda = [NEWEST_REDIS, VALKEY, SEAWEEDFS, HELM];
     let others = [PYTHON, PYTHON_CONSOLE, PYTHON_KUBERNETES, SUITE_PACKAGES, SUITE_SOURCES, IOREDIS, JEDIS];
     [&debian[..], &CLIENTS, &DEBIAN_IMAGE, &conda, &others].concat()

@@ -18,8 +18,8 @@ const TESTS_AT_ONCE: &str = "2";
 /// The same for tests that hardly compute, because they wait for the rounds of an import.
 const WAITING_TESTS_AT_ONCE: &str = "4";
 /// The modules of `tests/extended.rs` that are steps. A test belongs to the first that contains it.
-const MODULES: [&str; 8] =
-    ["cluster::upgrade", "cluster", "backup", "compat", "compose", "import", "redis_rs", "tidy"];
+const MODULES: [&str; 9] =
+    ["cluster::upgrade", "cluster", "backup", "compat", "compose", "import", "redis_rs", "sizing", "tidy"];
 const SERVERS: [Tool; 3] = [REDIS, NEWEST_REDIS, VALKEY];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +133,7 @@ fn clusters() -> Vec<Definition> {
             .needs(&[OPENSSL])
             .provided(releases::require),
         module("backup", "backup", TESTS_AT_ONCE).needs(&[SEAWEEDFS]).provided(releases::require),
+        module("sizing", "sizing", "2").needs(&[E2FSPROGS]).provided(require_root),
         module("differential", "compat", "1").needs(&SERVERS).with(in_memory),
         black_box("clients redis-py", |_| suites::command(&binary())).with(|command| command.arg("--quick")),
         pytest("clients jedis", PYTHON, "tests/clients/test_examples.py")
@@ -153,6 +154,14 @@ fn clusters() -> Vec<Definition> {
             .builds(Target::Test("node"))
             .needs(&[IPROUTE]),
     ]
+}
+
+fn require_root() -> Result<()> {
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "run it as root, because it creates control groups and mounts file systems"
+    );
+    Ok(())
 }
 
 fn require_jdk() -> Result<()> {
