@@ -139,7 +139,7 @@ impl Tiered for Machine {
             shared_upto: if self.version() >= versions::ACCOUNTS {
                 self.sharing.shared_upto
             } else {
-                self.last_blob
+                self.last_blob()
             },
             staged: self.sharing.staged.values().filter_map(|attempt| self.staged_roots(*attempt)).collect(),
             ..roots_of(streams.take_while(|_| self.version.has_history()))
