@@ -539,7 +539,8 @@ proptest! {
         model.finish();
         model.reach(GoalChange::Rebalance);
         prop_assert!(!can_spread(&model.machine.topology()));
-        if zones == 0 && gibibytes.iter().all(|count| *count == 0) {
+        // An only shard is not moved for balance.
+        if zones == 0 && model.machine.topology().slot_owners().count() > 1 && gibibytes.iter().all(|count| *count == 0) {
             let counts = model.counts();
             prop_assert!(counts.iter().max() <= counts.iter().min().map(|least| least + 1).as_ref(), "{:?}", counts);
         }
