@@ -115,6 +115,39 @@ fn a_certificate_that_peers_would_refuse_is_a_finding_before_any_restart() {
 }
 
 #[test]
+fn a_certificate_of_a_router_that_the_nodes_would_refuse_is_a_finding() {
+    let mut cluster = Cluster::start_tls(1, 1);
+    let directory = cluster.data().join("tls");
+    create_foreign_authority(&directory);
+    let read = |name: String| fs::read_to_string(directory.join(name)).expect("a file of ours");
+    let install = |name: &str| {
+        for kind in ["crt", "key"] {
+            fs::write(directory.join(format!("router.{kind}")), read(format!("{name}.{kind}")))
+                .expect("written");
+        }
+    };
+    install("node-1");
+    fs::write(directory.join("both.crt"), read("ca.crt".into()) + &read("foreign-ca.crt".into()))
+        .expect("written");
+    cluster.start_router_with(|config| {
+        for (key, name) in [
+            ("tls-cert-file", "router.crt"),
+            ("tls-key-file", "router.key"),
+            ("tls-ca-cert-file", "both.crt"),
+        ] {
+            config.insert(key.to_owned(), directory.join(name).to_string_lossy().into_owned().into());
+        }
+    });
+    cluster.wait_until("the router has joined", |it| it.status(0)["routers"][0].is_object());
+
+    install("foreign");
+    cluster.signal_newest(Signal::HUP);
+    cluster.wait_until("the router's finding arrives", |it| {
+        it.status(0)["findings"].to_string().contains("node 1 refuses this node's certificate")
+    });
+}
+
+#[test]
 fn only_nodes_with_a_certificate_from_the_ca_can_join() {
     let mut cluster = Cluster::start_tls(3, 1);
     let directory = cluster.data().join("tls");

@@ -202,6 +202,11 @@ impl Cluster {
         let _ = kill_process(pid, signal);
     }
 
+    /// Signals the process that was started last, such as a router.
+    pub fn signal_newest(&self, signal: Signal) {
+        let _ = kill_process(Pid::from_child(self.restarted.last().expect("one was started")), signal);
+    }
+
     /// Changes a node's configuration, from its next start on.
     pub fn configure(&self, node: u16, change: impl FnOnce(&mut toml::Table)) {
         let path = self.data().join(format!("node-{}.toml", node + 1));

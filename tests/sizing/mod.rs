@@ -193,6 +193,38 @@ fn a_full_disk_says_how_much_it_lacks_and_a_deletion_makes_room() {
 }
 
 #[test]
+fn a_follower_without_room_for_the_snapshot_says_so_and_catches_up_after_a_deletion() {
+    let mut nodes = LimitedCluster::start(3, 1024, 1100);
+    nodes.stop(2);
+    let ballast = nodes.cluster.data().join("node-3/ballast");
+    let free = rustix::fs::statvfs(ballast.parent().expect("a directory")).expect("it is mounted");
+    let bytes = (free.f_bavail * free.f_frsize - 170 * MIB).to_string();
+    expect_success(&Command::new("fallocate").args(["-l", &bytes]).arg(&ballast).output().expect("it runs"));
+    fill(&nodes.cluster);
+    for node in [0, 1] {
+        nodes
+            .cluster
+            .connect(node)
+            .command(&["SHUTDOWN", "SAVE"])
+            .expect_err("the node closes the connection");
+        nodes.cluster.wait_for_exit(node);
+        nodes.start_again(node);
+    }
+    nodes.start_again(2);
+    let is_reported = |it: &Cluster| it.status(0)["findings"].to_string().contains("snapshot-too-large");
+    nodes.cluster.wait_until("the status names the snapshot", is_reported);
+    assert_eq!(snapshots_received(&nodes.cluster, 2), 0);
+
+    let mut connection = nodes.cluster.connect(0);
+    for first in (0..KEYS * 3 / 4).step_by(BATCH as usize) {
+        let keys = (first..first + BATCH).map(|n| format!(" {{{}}}:{n:07}", n % 10)).collect::<String>();
+        assert_eq!(run(&mut connection, &format!("DEL{keys}")), Reply::Integer(BATCH as i64));
+    }
+    nodes.cluster.wait_until("the follower has caught up", |it| !is_reported(it));
+    nodes.cluster.assert_replicas_agree();
+}
+
+#[test]
 fn the_commands_for_backups_need_little_memory_for_many_keys() {
     // Each would take 200 MiB if it kept a list of them.
     const SMALL_KEYS: u64 = 350_000;

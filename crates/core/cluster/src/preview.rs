@@ -108,6 +108,7 @@ impl Rehearsal {
             used: Size::default(),
             limit: Size::UNLIMITED,
             disk_reserve: 0,
+            snapshot_room: u64::MAX,
             bytes_per_second: None,
         };
         let shard = |id: &ShardId| ShardStatistics {

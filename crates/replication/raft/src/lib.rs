@@ -56,6 +56,7 @@ pub use crate::replica::leadership::Leadership;
 pub use crate::replica::propose::pause::{AppliedCount, WritePause};
 pub use crate::replica::propose::queue::EncodedPart;
 pub use crate::replica::read::votes::FollowerVote;
+pub use crate::replica::snapshot::receiving::RefusedSnapshot;
 pub use crate::replica::stamps::TIME_AHEAD_MAX_MS;
 pub use crate::replica::status::stall::StallReport;
 pub use crate::replica::status::{FollowerStatus, RaftRole, ReplicaStatus};

@@ -72,6 +72,7 @@ use self::propose::queue::{EncodedPart, ProposeQueue};
 use self::propose::run::Proposer;
 use self::read::Reads;
 use self::read::votes::FollowerVote;
+use self::snapshot::receiving::RefusedSnapshot;
 use self::snapshot::scheduler::SnapshotScheduler;
 use self::stamps::{SETTLE_POLL_INTERVAL, Stamps};
 use self::status::stall::{Stalls, Work};
@@ -128,6 +129,8 @@ pub struct Replica {
     pub(crate) stalls: Mutex<Stalls>,
     /// Set while a follower takes no more log entries, because it has too many left to apply.
     pub(crate) is_backlogged: AtomicBool,
+    /// The last snapshot for which the disk had no room, and when it was refused.
+    pub(crate) refused_snapshot: Mutex<Option<(RefusedSnapshot, Instant)>>,
     /// The last commit index that a leader has reported.
     leader_committed: AtomicU64,
     /// Before this time, the replica votes only for the targets of leadership transfers.
@@ -187,6 +190,7 @@ impl Replica {
             lag_tracker: Mutex::default(),
             stalls: Mutex::default(),
             is_backlogged: AtomicBool::new(false),
+            refused_snapshot: Mutex::default(),
             leader_committed: AtomicU64::new(0),
             votes_from: started + context.timing.vote_pause().unwrap_or_default(),
         });
@@ -235,6 +239,7 @@ impl Replica {
             log: context.log,
             shard_log,
             history: Arc::clone(&self.history),
+            transfers: Arc::clone(&self.network.snapshot_transfers),
             log_bytes: context.snapshot_log_bytes,
             node: context.node,
             stopping: stopping(),

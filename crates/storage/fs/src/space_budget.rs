@@ -29,6 +29,11 @@ impl SpaceBudget {
         bytes + bytes.min(KEPT_FREE_BYTES)
     }
 
+    /// The size of the largest file for which this much free space is what [`Self::needed_for`] asks.
+    pub fn largest_within(available: u64) -> u64 {
+        available.saturating_sub(KEPT_FREE_BYTES).max(available / 2)
+    }
+
     pub fn left(&self) -> u64 {
         self.0
     }

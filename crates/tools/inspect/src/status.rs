@@ -123,7 +123,7 @@ impl ClusterStatus {
 }
 
 /// A router holds no replicas and serves clients. The cluster does not depend on it, and forgets it when it is silent.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouterStatus {
     pub id: u64,
     pub resp_address: String,
@@ -132,6 +132,9 @@ pub struct RouterStatus {
     /// The highest cluster version that it supports, or 0 if it reports none.
     #[serde(default)]
     pub protocol_version: u32,
+    /// The JSON has them among the findings of the cluster.
+    #[serde(skip)]
+    pub findings: Vec<Finding>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,6 +200,9 @@ pub struct ShardSize {
     pub memory_bytes: u64,
     /// History files, snapshot and log.
     pub disk_bytes: u64,
+    /// The predicted size of a snapshot that is taken now; zero if the nodes do not report it.
+    #[serde(default)]
+    pub next_snapshot_bytes: u64,
 }
 
 /// One replica. The numbers are absent if its node did not answer.

@@ -116,6 +116,7 @@ impl<'a> Scheduler<'a> {
             if let Some(target) =
                 target.filter(|target| may_begin && self.is_free(source.id) && self.is_free(*target))
                 && self.busy.len() < 2 * MIGRATIONS_MAX
+                && self.has_room_to_merge(source, transfer, target)
             {
                 self.busy.extend([source.id, target]);
                 self.steps.push(Step::BeginMigration {
@@ -160,6 +161,20 @@ impl<'a> Scheduler<'a> {
         let are_up = down.peek().is_none();
         self.blockers.extend(down.copied().map(Blocker::Unreachable));
         are_up
+    }
+
+    /// The migration ends only when the target has a snapshot with the new slots, which is written beside the two old ones.
+    fn has_room_to_merge(&mut self, source: &Shard, transfer: &Transfer, target: ShardId) -> bool {
+        let [given, kept] = [source.id, target].map(|id| self.statistics.shard(id).snapshot);
+        let given =
+            Size { disk: given, ..Size::default() }.part(transfer.slots.count(), source.slots.count());
+        let blocker = source.replicas.iter().find_map(|node| {
+            let room = self.statistics.nodes.get(node)?.snapshot_room;
+            let missing = kept.saturating_add(given.disk).saturating_sub(room);
+            (missing > 0).then(|| Blocker::NoRoomToMerge(target, *node, missing.div_ceil(1 << 20)))
+        });
+        self.blockers.extend(blocker);
+        blocker.is_none()
     }
 
     /// Both shards rewrite the files that they share. The space is reserved for this source if it has room.

@@ -37,6 +37,10 @@ pub enum Blocker {
         "the disk of node {0} has room for the next split once it has rewritten the files of earlier ones"
     )]
     Rewriting(NodeId),
+    #[error(
+        "the disk of node {1} lacks {2} MiB for the snapshot of shard {0} with its new slots: enlarge it, or delete keys"
+    )]
+    NoRoomToMerge(ShardId, NodeId, u64),
     #[error("no other node that responds can take a replica of shard {0}: start or add one")]
     NoNodeToGrow(ShardId),
     #[error(

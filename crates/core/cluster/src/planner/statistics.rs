@@ -54,6 +54,8 @@ pub struct NodeStatistics {
     pub limit: Size,
     /// The node refuses writes while less than this is left of its disk.
     pub disk_reserve: u64,
+    /// The size of the largest snapshot for which its disk has room.
+    pub snapshot_room: u64,
     /// How fast it receives replicas; `None` if there is no limit.
     pub bytes_per_second: Option<u64>,
 }
@@ -86,6 +88,8 @@ impl NodeStatistics {
 pub struct ShardStatistics {
     /// The size of one replica.
     pub size: Size,
+    /// The size of its next snapshot.
+    pub snapshot: u64,
     pub has_leader: bool,
     /// Whether its committed membership is one voter on each node that the topology places it on.
     pub is_settled: bool,
@@ -118,6 +122,7 @@ impl Statistics {
     pub(crate) fn shard(&self, shard: ShardId) -> &ShardStatistics {
         static UNKNOWN: ShardStatistics = ShardStatistics {
             size: Size { stored: 0, memory: 0, disk: 0 },
+            snapshot: 0,
             has_leader: false,
             is_settled: false,
             incoming: BTreeMap::new(),

@@ -30,6 +30,7 @@ struct Model {
     has_had_absences: bool,
     bytes: BTreeMap<u32, u64>,
     disk_limit: u64,
+    snapshot_room: u64,
     moves: usize,
     migrations: usize,
     rounds: usize,
@@ -62,6 +63,7 @@ impl Model {
             has_had_absences: false,
             bytes: Default::default(),
             disk_limit: u64::MAX,
+            snapshot_room: u64::MAX,
             moves: 0,
             migrations: 0,
             rounds: 0,
@@ -92,6 +94,7 @@ impl Model {
             used: Size::default(),
             limit: Size { disk: self.disk_limit, ..Size::UNLIMITED },
             disk_reserve: 0,
+            snapshot_room: self.snapshot_room,
             bytes_per_second: Some(GIB),
         };
         let shards = self.voters.iter().map(|(shard, voters)| {
@@ -99,6 +102,7 @@ impl Model {
             let bytes = self.bytes.get(&shard.get()).copied().unwrap_or(0);
             let statistics = ShardStatistics {
                 is_time_ahead: false,
+                snapshot: bytes,
                 size: Size { stored: bytes, memory: 0, disk: bytes },
                 has_leader: voters.difference(&self.down).count() * 2 > voters.len(),
                 is_settled: placed == *voters,
@@ -461,6 +465,21 @@ fn a_split_behind_an_undo_counts_before_it_can_begin() {
     model.set(GoalChange::Reshard(4)).expect("possible");
     assert!(splits(&model.machine.topology()));
     assert_eq!((model.plan().steps_left(), model.plan().steps.len()), (3, 1));
+}
+
+#[test]
+fn a_merge_waits_until_the_disk_has_room_for_the_merged_snapshot() {
+    let mut model = Model::new(3, 2, 0);
+    model.drive(&|_| true);
+    model.bytes = [(1, GIB), (2, 2 * GIB)].into();
+    model.snapshot_room = 3 * GIB - (5 << 20);
+    model.set(GoalChange::Reshard(1)).expect("possible");
+    let plan = model.plan();
+    assert_eq!(plan.steps, []);
+    let blockers = Vec::from_iter(plan.blockers);
+    assert!(matches!(blockers[..], [Blocker::NoRoomToMerge(_, _, 5)]), "{blockers:?}");
+    model.snapshot_room = 3 * GIB;
+    assert_eq!((model.plan().steps.len(), model.plan().blockers.len()), (1, 0));
 }
 
 #[test]

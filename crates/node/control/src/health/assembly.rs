@@ -1,9 +1,9 @@
 //! Combines the responses of the nodes into the status of the cluster, before any check has run on it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rivermark_cluster::{Node, NodeState, Topology};
-use rivermark_inspect::status::{ClusterStatus, Health, RouterStatus, ShardStatus};
+use rivermark_inspect::status::{ClusterStatus, Finding, Health, RouterStatus, ShardStatus};
 use rivermark_types::{NodeId, UnixMillis};
 use rivermark_wire::peer::ReplicaStatus;
 use rivermark_wire::peer::{NodeStatus, Router};
@@ -95,16 +95,19 @@ pub(super) fn all_routers(
     responses: &BTreeMap<NodeId, Option<NodeStatus>>,
 ) -> Vec<RouterStatus> {
     let reported = responses.values().flatten().flat_map(|answer| answer.routers.iter().cloned());
-    let statuses: BTreeSet<RouterStatus> = this
-        .into_iter()
-        .chain(reported)
-        .map(|router| RouterStatus {
+    let mut statuses = BTreeMap::new();
+    // Each node has heard from the router at another moment, so the first report counts.
+    for router in this.into_iter().chain(reported) {
+        let identity =
+            (router.node, router.resp_address.clone(), router.http_address.clone(), router.version.clone());
+        statuses.entry(identity).or_insert_with(|| RouterStatus {
             id: router.node,
             resp_address: router.resp_address,
             http_address: router.http_address,
             version: router.version,
             protocol_version: router.protocol_version,
-        })
-        .collect();
-    statuses.into_iter().collect()
+            findings: router.findings.into_iter().map(|it| Finding::from(it).on(router.node)).collect(),
+        });
+    }
+    statuses.into_values().collect()
 }

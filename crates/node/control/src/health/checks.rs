@@ -24,6 +24,7 @@ use self::replicas::HISTORY_DAMAGED;
 pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(|node| check_node(status, node)).collect();
     findings.extend(status.nodes.iter().flat_map(|node| pressure_findings(status, node.id)));
+    findings.extend(status.routers.iter().flat_map(|router| router.findings.clone()));
     findings.extend(status.has_unfinished_restore.then(unfinished_restore));
     findings.extend(status.standby.as_ref().and_then(super::standby::finding));
     findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));

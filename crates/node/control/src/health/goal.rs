@@ -97,6 +97,7 @@ fn of_node(node: &NodeStatus) -> NodeStatistics {
         used,
         limit,
         disk_reserve: storage.disk_reserve_bytes,
+        snapshot_room: storage.snapshot_room_bytes.unwrap_or(u64::MAX),
         bytes_per_second: node.move_bytes_per_second,
     }
 }
@@ -129,6 +130,7 @@ fn of_shard(shard: &ShardStatus) -> ShardStatistics {
     });
     ShardStatistics {
         size,
+        snapshot: shard.size.map_or(0, |of| of.next_snapshot_bytes),
         is_time_ahead: shard.time_ahead_ms > TIME_AHEAD_MAX_MS,
         has_leader: shard.leader.is_some(),
         is_settled: shard.leader.is_some() && follows_topology && is_membership_settled(shard),

@@ -267,6 +267,10 @@ impl HealthMonitor {
         let unverified = self.cluster.raft.unverified_shards();
         let mut findings: Vec<_> =
             unverified.iter().map(|(shard, reason)| copies::unverified(*shard, reason)).collect();
+        let unfitting = self.cluster.raft.replicas().into_iter();
+        findings.extend(
+            unfitting.filter_map(|it| Some(copies::no_room_for_snapshot(it.shard(), it.refused_snapshot()?))),
+        );
         findings.extend(self.certificates.iter().flat_map(|check| check.findings()));
         findings
     }
@@ -360,6 +364,7 @@ impl HealthMonitor {
             http_address: addresses.http_address,
             has_password: Some(self.has_password()),
             hints: self.client_hints.check().into_iter().map(Into::into).collect(),
+            findings: self.own_findings().into_iter().map(Into::into).collect(),
             protocol_version: self.cluster.raft.protocol_version(),
         })
     }

@@ -21,6 +21,7 @@ fn size_of(replica: &Replica) -> wire::ReplicaSize {
         stored_bytes: of.stored,
         memory_bytes: of.stored.saturating_sub(in_history),
         disk_bytes: replica.disk_bytes(),
+        next_snapshot_bytes: replica.next_snapshot_bytes(),
     }
 }
 

@@ -70,6 +70,7 @@ fn shard_status(
             stored_bytes: size.stored_bytes,
             memory_bytes: size.memory_bytes,
             disk_bytes: size.disk_bytes,
+            next_snapshot_bytes: size.next_snapshot_bytes,
         }),
         members,
         state,

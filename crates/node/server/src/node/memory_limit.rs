@@ -198,10 +198,12 @@ impl MemoryLimit {
 
         // Like the page cache, entries that can be dropped count as available.
         let droppable = entries.saturating_sub(HISTORY_MEMORY_MIN);
-        let real = if resident >= GUARDED_BYTES_MIN { real } else { None };
-        let real = real.map(|real| RealMemory { available_bytes: real.available_bytes + droppable, ..real });
         let images = cluster.raft.images();
         let retained = &mut detector.retained;
+        // After a flush, an image may keep alive all that the machines had.
+        let is_guarded = resident >= GUARDED_BYTES_MIN || (images.any() && retained.is_measured());
+        let real = real.filter(|_| is_guarded);
+        let real = real.map(|real| RealMemory { available_bytes: real.available_bytes + droppable, ..real });
         match real {
             Some(_) => {
                 let overhead = usage::anonymous_bytes().cast_signed() - resident.cast_signed();

@@ -47,6 +47,10 @@ impl RetainedMemory {
         self.reusable = u64::try_from(overhead.min(greatest) - least).unwrap_or(0);
     }
 
+    pub(super) fn is_measured(&self) -> bool {
+        self.baseline.is_some()
+    }
+
     /// What the present images keep alive.
     pub(super) fn bytes(&self) -> u64 {
         self.retained

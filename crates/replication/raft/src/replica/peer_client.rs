@@ -329,6 +329,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             vote: Some(convert::vote_to_wire(&vote)),
             meta: encode_snapshot_meta(&snapshot.meta),
             history: self.network.history().await.map_err(|status| rpc_error(&status))?,
+            bytes: data.bytes(),
         };
         let (parts, received) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
         // The peer fetches the snapshot's blobs before it responds. Those of a superseded one may have been collected.
@@ -361,6 +362,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         if let Ok(Err(error)) = reading.await {
             let error = StorageError::read_snapshot(None, BoxedErrorSource::from_error(&error));
             return Err(StreamingError::StorageError(error));
+        }
+        if response.as_ref().is_err_and(|status| status.code() == Code::ResourceExhausted) {
+            self.network.snapshot_transfers.note_too_large();
         }
         let response = response.map_err(|status| StreamingError::from(rpc_error(&status)))?.into_inner();
         let vote = convert::vote_from_wire(response.vote)

@@ -3,6 +3,7 @@
 use rivermark_cluster::planner::are_too_many_away;
 use rivermark_inspect::status::{ClusterStatus, Finding, ReplicaReport, ShardState, ShardStatus};
 use rivermark_output::human;
+use rivermark_raft::RefusedSnapshot;
 use rivermark_types::ShardId;
 use rivermark_wire::peer::NodeStatus;
 
@@ -39,6 +40,18 @@ pub fn unverified(shard: ShardId, reason: &str) -> Finding {
     let advice = "keep all its nodes running, so that they can repair each other. If entries stay damaged, copy the data directories, \
                   and remove the entries with XDELDAMAGED";
     Finding::new("replicas-unverified", what, advice).of(shard.get())
+}
+
+pub fn no_room_for_snapshot(shard: ShardId, refused: RefusedSnapshot) -> Finding {
+    let what = format!(
+        "the replica of shard {shard} cannot catch up, because its disk has no room for the leader's snapshot of {}",
+        human::bytes(refused.bytes)
+    );
+    let advice = format!(
+        "enlarge the disk by at least {} MiB, or delete keys",
+        refused.missing_bytes.div_ceil(1 << 20)
+    );
+    Finding::new("snapshot-too-large", what, advice).of(shard.get())
 }
 
 fn intact_replicas(shard: &ShardStatus) -> usize {

@@ -36,7 +36,7 @@ use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
 use crate::node::time::reset_time;
 use crate::replica::divergence::lineage::Lineage;
 use crate::replica::snapshot::SnapshotData;
-use crate::replica::snapshot::receiving::{contradiction, next_part, receive};
+use crate::replica::snapshot::receiving::{check_room, contradiction, next_part, receive};
 use crate::replica::snapshot::sending::SNAPSHOT_CHUNKS_AHEAD;
 use crate::replica::watermarks::AckWatermarks;
 use crate::replica::{Replica, convert};
@@ -129,6 +129,7 @@ impl RaftCalls for Service {
         let history = Lineage::from_wire(header.history);
         replica.compare_history(convert::leader_to_log(vote.leader_id), &history).await?;
         let committed_history = history.before(meta.last_log_id.map_or(0, |id| id.index + 1));
+        check_room(self.snapshots.clone(), &replica, header.bytes).await?;
         tracing::info!(shard = %replica.shard(), last = meta.last_log_id.map(|id| id.index), "receiving snapshot");
         let received = receive(self.snapshots.clone(), &replica, &meta, header.meta, parts, from).await?;
         if let Some(what) = contradiction(&replica, &meta) {

@@ -1,19 +1,69 @@
 //! Receives snapshots that a leader sends.
 
 use std::io;
+use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use rivermark_fs::SpaceBudget;
 use rivermark_store::{Chunks, SnapshotStore, StoreError};
 use rivermark_tasks::offload;
 use rivermark_tiering::Fetcher;
 use rivermark_tiering::free_disk_space;
 use rivermark_types::{LogIndex, NodeId};
 use rivermark_wire::raft as wire;
+use tokio::time::{Instant, sleep};
 use tonic::{Status, Streaming};
 
 use crate::replica::Replica;
 use crate::replica::snapshot::Received;
 use crate::type_config::{LogId, SnapshotMeta};
+
+/// The leader offers a snapshot again at once, so the refusal is delayed.
+const REFUSAL_DELAY: Duration = Duration::from_secs(1);
+/// A refusal counts for longer than the leader takes to offer the snapshot again.
+const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(10);
+
+/// A leader's snapshot for which the disk has no room.
+#[derive(Clone, Copy, Debug)]
+pub struct RefusedSnapshot {
+    pub bytes: u64,
+    /// By how much the disk must grow for it.
+    pub missing_bytes: u64,
+}
+
+impl Replica {
+    /// The snapshot that this replica needs to catch up, if it has no room for it.
+    pub fn refused_snapshot(&self) -> Option<RefusedSnapshot> {
+        let (refused, at) = (*self.refused_snapshot.lock())?;
+        (at.elapsed() < REFUSAL_REPORTED_FOR).then_some(refused)
+    }
+
+    /// The predicted size of a snapshot that is taken now.
+    pub fn next_snapshot_bytes(&self) -> u64 {
+        self.history.snapshot_pressure().next_bytes
+    }
+}
+
+/// Refuses a snapshot that would fill the disk before its end, which would make the whole shard refuse writes each time.
+pub(crate) async fn check_room(
+    snapshots: SnapshotStore,
+    replica: &Replica,
+    bytes: u64,
+) -> Result<(), Status> {
+    let room =
+        offload(move || snapshots.room()).await.map_err(|error| Status::internal(error.to_string()))?;
+    if bytes <= room {
+        *replica.refused_snapshot.lock() = None;
+        return Ok(());
+    }
+    let refused = RefusedSnapshot { bytes, missing_bytes: SpaceBudget::needed_for(bytes) - room };
+    *replica.refused_snapshot.lock() = Some((refused, Instant::now()));
+    free_disk_space(replica.shard, &replica.log).await;
+    sleep(REFUSAL_DELAY).await;
+    Err(Status::resource_exhausted(format!(
+        "the disk has room for {room} bytes, and the snapshot takes {bytes}"
+    )))
+}
 
 /// Returns the next part, or `None` if the stream has ended or the part is empty.
 pub(crate) async fn next_part(

@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::replica::apply::Raft;
 
+use crate::replica::snapshot::sending::SnapshotTransfers;
+
 /// How often a shard's log is measured.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,6 +37,7 @@ pub(crate) struct SnapshotScheduler {
     pub(crate) log: RaftLog,
     pub(crate) shard_log: ShardLog,
     pub(crate) history: Arc<ReplicaHistory>,
+    pub(crate) transfers: Arc<SnapshotTransfers>,
     /// How many bytes of log are worth a snapshot if the last one is small.
     pub(crate) log_bytes: u64,
     pub(crate) node: NodeId,
@@ -77,6 +80,7 @@ impl SnapshotScheduler {
                 garbage_since = Instant::now();
             }
             log.is_idle = applied_at.elapsed() >= IDLE_AFTER;
+            log.follower_lacks_room = self.transfers.take_too_large();
             log.has_old_garbage = garbage_since.elapsed() >= GARBAGE_WAIT;
             let is_done = requested
                 .is_none_or(|(index, at)| index <= log.snapshot || Instant::elapsed(&at) >= RETRY_AFTER);
@@ -150,7 +154,9 @@ impl Policy {
         }
         // Whatever the snapshot costs, a deletion must give its space back.
         let shrunk = last_bytes.saturating_sub(next_bytes);
-        if is_disk_short && shrunk > (next_bytes / SHRUNK_DIVISOR).max(self.log_bytes / IDLE_DIVISOR) {
+        if (is_disk_short || log.follower_lacks_room)
+            && shrunk > (next_bytes / SHRUNK_DIVISOR).max(self.log_bytes / IDLE_DIVISOR)
+        {
             return true;
         }
         let least = last_bytes
@@ -209,6 +215,8 @@ struct LogStats {
     pinned: u64,
     is_idle: bool,
     has_old_garbage: bool,
+    /// Whether a follower has just refused the last snapshot, because its disk has no room for it.
+    follower_lacks_room: bool,
 }
 
 impl LogStats {
@@ -357,6 +365,9 @@ mod tests {
             POLICY.is_due(&log_of(1), &SnapshotPressure { next_bytes, is_disk_short, ..large })
         };
         assert_eq!([(990_000, true), (980_000, true), (980_000, false)].map(is_due), [false, true, false]);
+        let refused = LogStats { follower_lacks_room: true, ..log_of(1) };
+        let is_due = |next_bytes| POLICY.is_due(&refused, &SnapshotPressure { next_bytes, ..large });
+        assert_eq!([990_000, 980_000].map(is_due), [false, true]);
     }
 
     #[test]

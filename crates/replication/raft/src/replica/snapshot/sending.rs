@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,7 +19,10 @@ pub(crate) const SNAPSHOT_CHUNKS_AHEAD: usize = 4;
 
 /// The snapshots that one replica is sending.
 #[derive(Default)]
-pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<ReplicaId, Sending>>);
+pub(crate) struct SnapshotTransfers {
+    running: Mutex<BTreeMap<ReplicaId, Sending>>,
+    was_too_large: AtomicBool,
+}
 
 struct Sending {
     covered: LogIndex,
@@ -46,27 +49,37 @@ impl SnapshotTransfers {
         let sent = Arc::default();
         let file_bytes = snapshot.bytes();
         let bytes = file_bytes + history_bytes;
-        self.0
+        self.running
             .lock()
             .insert(to, Sending { covered: snapshot.covered(), file_bytes, bytes, sent: Arc::clone(&sent) });
         SnapshotTransfer { snapshot_transfers: Arc::clone(self), to, sent }
     }
 
+    /// A receiver has no room for the latest snapshot.
+    pub(crate) fn note_too_large(&self) {
+        self.was_too_large.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether that has happened since the last call.
+    pub(crate) fn take_too_large(&self) -> bool {
+        self.was_too_large.swap(false, Ordering::Relaxed)
+    }
+
     /// Counts history that the receiver has fetched. Returns whether a snapshot is being sent there.
     pub(crate) fn note_progress(&self, to: ReplicaId, bytes: u64) -> bool {
-        self.0.lock().get(&to).map(|it| it.sent.fetch_add(bytes, Ordering::Relaxed)).is_some()
+        self.running.lock().get(&to).map(|it| it.sent.fetch_add(bytes, Ordering::Relaxed)).is_some()
     }
 
     /// The size of the snapshots from before this index. They have been removed, but take space until they are sent.
     pub(crate) fn bytes_before(&self, latest: u64) -> u64 {
-        let transfers = self.0.lock();
+        let transfers = self.running.lock();
         let removed = transfers.values().filter(|it| it.covered.get() < latest);
         removed.map(|it| (it.covered, it.file_bytes)).collect::<BTreeMap<_, _>>().values().sum()
     }
 
     /// Returns zero if no snapshot is being sent there.
     pub(crate) fn bytes_left(&self, to: ReplicaId) -> u64 {
-        let snapshot_transfers = self.0.lock();
+        let snapshot_transfers = self.running.lock();
         snapshot_transfers.get(&to).map_or(0, |it| it.bytes.saturating_sub(it.sent.load(Ordering::Relaxed)))
     }
 }
@@ -80,7 +93,7 @@ impl SnapshotTransfer {
 
 impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
-        self.snapshot_transfers.0.lock().remove(&self.to);
+        self.snapshot_transfers.running.lock().remove(&self.to);
     }
 }
 
