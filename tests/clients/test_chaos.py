@@ -29,6 +29,20 @@ FIRST_COMMAND, SUITE, FIXTURE, FIXTURE_TEST, WORKFLOW = (
 )
 TIMEOUT = 300
 NOBODY = 65534
+LIST_WORKER = """
+import itertools, os, time, redis, redis.backoff, redis.retry
+client = redis.from_url(os.environ["REDIS_URL"], retry=redis.retry.Retry(redis.backoff.NoBackoff(), 0))
+for number in itertools.count():
+    time.sleep(0.01)
+    try:
+        while RECOVERS and client.lmove("{jobs}:taken", "{jobs}:new", "RIGHT", "LEFT"):
+            pass
+        client.rpush("{jobs}:new", number)
+        while job := client.lmove("{jobs}:new", "{jobs}:taken"):
+            client.lrem("{jobs}:taken", 1, job)
+    except redis.RedisError:
+        pass
+"""
 
 pytestmark = pytest.mark.timeout(TIMEOUT)
 
@@ -144,6 +158,23 @@ def test_jobs_of_one_key_that_overtake_each_other_are_found(port: int) -> None:
         chaos(port, "stop")
         output = run.communicate(timeout=TIMEOUT)[0]
     assert run.returncode == 1 and "1 job overtook an earlier one" in output and "ORDERFIELD customer" in output, output
+
+
+@pytest.mark.parametrize(("shards", "status"), [(3, 1), (1, 0)])
+def test_crossslot_is_a_finding_unless_there_is_one_shard(port: int, shards: int, status: int) -> None:
+    program = LIST_WORKER.replace("RECOVERS", "True").replace("{jobs}", "jobs")
+    flags = ["--shards", shards, "--faults", "kill", "--duration", "1s", "--settle", "2s"]
+    result = chaos(port, *flags, "--", sys.executable, "-c", program)
+    assert result.returncode == status, result.stdout + result.stderr
+    assert ("got CROSSSLOT" in result.stdout and "--shards 1" in result.stdout) == bool(status), result.stdout
+
+
+@pytest.mark.parametrize(("recovers", "status"), [(False, 1), (True, 0)])
+def test_jobs_that_a_lost_reply_strands_in_a_list_are_found(port: int, recovers: bool, status: int) -> None:
+    flags = ["--faults", "lost-reply", "--duration", "5s", "--settle", "3s"]
+    result = chaos(port, *flags, "--", sys.executable, "-c", LIST_WORKER.replace("RECOVERS", str(recovers)))
+    assert result.returncode == status, result.stdout + result.stderr
+    assert ("stranded" in result.stdout and "LMOVE <worker's list> <queue>" in result.stdout) != recovers, result.stdout
 
 
 def test_values_and_messages_do_not_confuse_the_verdict(port: int, tmp_path: pathlib.Path) -> None:

@@ -21,6 +21,7 @@ Examples:
   rivermark chaos --unique order_id --report report.html -- python app.py
   rivermark chaos --program worker='python worker.py' --results invoices:order_id -- python producer.py
   rivermark chaos --feed orders --unique order_id --payload item=tea --program worker='python worker.py'
+  rivermark chaos --shards 1 --program worker='rq worker' -- python enqueue.py
   rivermark chaos --faults none -- pytest
   rivermark chaos inject kill --node 2
   rivermark chaos heal
@@ -43,9 +44,12 @@ pub struct ChaosArguments {
     /// Repeat the faults of an earlier run [default: random]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) seed: Option<u64>,
-    /// Number of nodes, and of shards
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(3..=9))]
     pub(crate) nodes: u16,
+    /// Number of shards; most job queues need 1 [default: the number of nodes]
+    #[arg(long, value_parser = value_parser!(u32).range(1..=64))]
+    pub(crate) shards: Option<u32>,
     /// Port of node 1; the other nodes use the next ports. Each also uses its port +2000 and +10000
     #[arg(long, global = true, env = PORT_VARIABLE, default_value_t = 6379)]
     #[arg(value_parser = value_parser!(u16).range(1..=55_000))]
@@ -71,7 +75,7 @@ pub struct ChaosArguments {
     pub(crate) results: Option<(String, String)>,
     /// Check that jobs with the same value in this field are acknowledged, and get their --results, in order
     /// [default: each group's ORDERFIELD]
-    #[arg(long, value_name = "FIELD")]
+    #[arg(long, alias = "orderfield", value_name = "FIELD")]
     pub(crate) order_field: Option<String>,
     /// Report more dead letters in a group as a finding
     #[arg(long, value_name = "N")]

@@ -3,7 +3,9 @@
 //! An entry is kept as a digest of its fields. Commands that the oracle knows become [`Record`]s. Others become [`Note`]s,
 //! which say what can no longer be checked, so that no command of a program leads to a false verdict.
 
+mod errors;
 mod lua;
+pub mod moves;
 mod names;
 mod policies;
 mod replies;
@@ -20,6 +22,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use rivermark_oracle::{Call, End, Operation, Reply};
 use rivermark_types::{DatabaseIndex, StreamKey};
 
+pub use self::errors::{ErrorReplies, ErrorReply};
+use self::moves::Moves;
 use self::values::{Access, ValueEvent};
 
 pub use names::name;
@@ -175,6 +179,10 @@ pub struct Recording {
     pub changes_any_value: Option<&'static str>,
     /// The time and the name of each pop whose elements did not reach the program.
     pub lost_pops: Vec<(u64, &'static str)>,
+    pub moves: Moves,
+    /// The keys that the program has passed to scripts.
+    pub script_keys: BTreeSet<StreamKey>,
+    pub error_replies: ErrorReplies,
     /// Whether a client has used pub/sub, apart from Sentinel's events.
     pub has_messages: bool,
     notes: BTreeMap<Target, Vec<Note>>,

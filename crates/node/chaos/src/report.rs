@@ -17,7 +17,7 @@ use self::timeline::Timeline;
 use crate::clock::{human_time, seconds};
 use crate::cluster::status::Leaders;
 use crate::fault::FaultSpan;
-use crate::recording::{Outcome, Record};
+use crate::recording::{ErrorReply, Outcome, Record};
 use crate::verdict::{BrokerVerdict, Finding, Impact, fail_over, impacts};
 
 /// Errors are grouped by this many characters at their beginning.
@@ -72,6 +72,7 @@ pub struct Report {
 struct ProgramVerdict {
     findings: Vec<Finding>,
     not_checked: Vec<String>,
+    error_replies: Vec<ErrorReply>,
 }
 
 #[derive(Default, Serialize)]
@@ -148,15 +149,29 @@ impl Report {
         }
     }
 
-    pub(crate) fn with_verdict(mut self, findings: Vec<Finding>, not_checked: Vec<String>) -> Self {
+    pub(crate) fn with_verdict(
+        mut self,
+        findings: Vec<Finding>,
+        not_checked: Vec<String>,
+        error_replies: Vec<ErrorReply>,
+    ) -> Self {
         self.timeline.mark(&findings[..findings.len().min(LISTED_MAX)]);
         self.passed &= findings.is_empty();
-        self.program = Some(ProgramVerdict { findings, not_checked });
+        self.program = Some(ProgramVerdict { findings, not_checked, error_replies });
         self
     }
 
     fn program_not_checked(&self) -> &[String] {
         self.program.as_ref().map_or(&[], |program| &program.not_checked)
+    }
+
+    fn error_replies(&self) -> Vec<String> {
+        let kinds = self.program.iter().flat_map(|program| &program.error_replies);
+        shortened(
+            kinds
+                .map(|kind| format!("{} to {}: {}", count(kind.count), kind.command, kind.example))
+                .collect(),
+        )
     }
 
     pub fn has_passed(&self) -> bool {
@@ -361,7 +376,11 @@ mod tests {
             notes,
         };
         let report = Report::new(run, &records, check_broker(&recording, &state, 0, None).expect("valid").0)
-            .with_verdict(check_program(&recording, &state, &ProgramRun::default()), vec!["<u>".to_owned()]);
+            .with_verdict(
+                check_program(&recording, &state, &ProgramRun::default()),
+                vec!["<u>".to_owned()],
+                Vec::new(),
+            );
         let html = report.html().expect("it renders");
         assert!(html.contains("written twice to &#60;script&#62;"), "{html}");
         let junit = report.junit().expect("it renders");

@@ -39,6 +39,7 @@ use crate::verdict::final_state::{FinalState, GroupState, Reader};
 use crate::verdict::recovery::{default_settle_time, idle_producers, missing_consumers, missing_producers};
 use crate::verdict::{
     BrokerVerdict, ProgramRun, account_notes, check_broker, check_program, moment, not_checked,
+    stranded_elements,
 };
 
 const TICK: Duration = Duration::from_millis(20);
@@ -473,16 +474,15 @@ impl Run<'_> {
             let waited = Duration::from_nanos(self.clock.now_ns() - began_ns);
             if waited >= RECOVERY_TIME
                 && let Ok(oldest) = self.oldest_open(&ends).await
-                && stuck.replace(oldest).is_some_and(|before| stuck != Some(before))
+                && let Ok(stranded) = self.stranded(healed_ns).await
+                && stuck.replace((oldest, stranded)).is_some_and(|before| stuck != Some(before))
             {
                 progress = waited;
             }
             let timeout = self.arguments.settle.unwrap_or_else(|| {
                 progress.saturating_add(default_settle_time(&self.recording.borrow())).min(SETTLE_MAX)
             });
-            if waited >= timeout
-                || (stuck.as_ref().is_some_and(Vec::is_empty) && self.are_all_back(healed_ns))
-            {
+            if waited >= timeout || (stuck == Some((Vec::new(), 0)) && self.are_all_back(healed_ns)) {
                 return Settled { healed_ns, cursors, ends, is_complete: true };
             }
             if waited >= RECOVERY_TIME && !std::mem::replace(&mut is_announced, true) {
@@ -513,6 +513,13 @@ impl Run<'_> {
             group.oldest_pending.into_iter().filter(move |id| Some(*id) <= end).chain(cursor)
         };
         Ok(self.groups().await?.into_iter().flat_map(oldest).collect())
+    }
+
+    /// How many elements the program has yet to take back from the lists of its workers.
+    async fn stranded(&self, healed_ns: u64) -> Result<usize> {
+        let lists = self.recording.borrow().moves.in_doubt().map(|(list, _)| list.clone()).collect();
+        let values = Reader::open(&self.cluster.client_proxies()[0]).await?.values(lists).await?;
+        Ok(stranded_elements(&self.recording.borrow(), &values, healed_ns).len())
     }
 
     fn are_all_back(&self, healed_ns: u64) -> bool {
@@ -617,6 +624,7 @@ impl Run<'_> {
             ends: settled.ends,
             observed_ns,
             has_settled: settled.is_complete,
+            has_schedule: !self.arguments.faults().is_empty(),
             has_kill_points: !self.arguments.faults().is_empty()
                 && self.faults.iter().any(|it| it.name == FaultKind::KillProgram.to_string()),
             exits: &self.programs.exits,
@@ -642,7 +650,7 @@ impl Run<'_> {
                 left.map(|finding| format!("{}. In a test suite, that is no finding.", finding.summary)),
             );
         }
-        report.with_verdict(findings, not_checked)
+        report.with_verdict(findings, not_checked, recording.error_replies.all())
     }
 
     /// Other clients may have changed the built-in queues, so they are checked only if there were none.
@@ -706,6 +714,7 @@ impl Run<'_> {
         let reads_streams = recording
             .of_program()
             .any(|record| record.operation.group().is_some() || record.operation.may_wait());
+        let is_refused = !self.arguments.faults().is_empty() && !recording.error_replies.crossings.is_empty();
         let uses_only_values = !reads_streams && !recording.value_keys().is_empty();
         match (&recording.unique_field, recording.program_began_ns) {
             _ if is_without_faults && self.interrupted.is_cancelled() => Some("interrupted before the first fault, so nothing was tested".to_owned()),
@@ -715,7 +724,7 @@ impl Run<'_> {
                 self.exit.as_ref().map_or("clients sent".to_owned(), |exit| format!("the {} ended with {}, and sent", exit.program(), exit.status)),
                 self.cluster.urls()[0]
             )),
-            _ if has_crashed => None,
+            _ if has_crashed || (is_refused && !self.faults.is_empty()) => None,
             _ if !recording.of_program().any(is_used) && !uses_only_values => Some(
                 "the program neither wrote nor received an entry, so nothing was tested. For a program that only consumes, add \
                  --feed STREAM, or start its producer too: --program worker='WORKER' -- PRODUCER"

@@ -7,7 +7,7 @@ use rivermark_protocol::commands::parsed::{ClientCommand, ConnectionCommand, Rep
 use rivermark_protocol::commands::{CommandFlags, CommandGroup, CommandSpec, parse, resolve};
 use rivermark_protocol::{Parsed, Request};
 use rivermark_resp::Reply as Wire;
-use rivermark_types::DatabaseIndex;
+use rivermark_types::{DatabaseIndex, StreamKey};
 use rivermark_workload::replies::is_refusal;
 
 use crate::recording::subscriptions::connection_command;
@@ -58,7 +58,13 @@ impl Session {
         reply: Option<&Wire>,
     ) {
         let is_accepted = !reply.is_some_and(Wire::is_error);
-        match parse(request, self.database) {
+        let parsed = parse(request, self.database);
+        if let Some(reply) = reply.filter(|_| exchange.origin == Origin::Program && exchange.was_received) {
+            let is_exec = matches!(parsed, Ok(Parsed::Connection(ConnectionCommand::Exec)));
+            let queued = self.queued.as_deref().filter(|_| is_exec).unwrap_or_default();
+            recording.error_replies.record(exchange.ended_ns, request, queued, reply);
+        }
+        match parsed {
             Ok(Parsed::Connection(ConnectionCommand::Reset)) => *self = Self::default(),
             Ok(Parsed::Connection(ConnectionCommand::Discard)) => self.queued = None,
             Ok(Parsed::Connection(ConnectionCommand::Multi)) if is_accepted => {
@@ -147,6 +153,12 @@ impl Session {
                 let event = ValueEvent { access, sent_ns: exchange.sent_ns, ended_ns: applied_by_ns };
                 recording.values.entry(key.detached()).or_default().push(event);
                 recording.items += 1;
+            }
+            if exchange.origin == Origin::Program {
+                recording.moves.record(exchange, &parsed, reply.filter(|reply| !reply.is_error()));
+                if let Parsed::Script(script) = &parsed {
+                    recording.script_keys.extend(script.keys.iter().map(StreamKey::detached));
+                }
             }
             for (target, mut effect) in effects {
                 if let (Effect::Removal(Operation::Xdel { ids, .. }), Some(reply)) = (&mut effect, reply) {

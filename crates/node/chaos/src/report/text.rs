@@ -47,6 +47,9 @@ impl fmt::Display for Report {
                 &format!("{}. {}", word(self.findings().is_empty()), self.program_verdict()),
             )?;
         }
+        for error in self.error_replies() {
+            paragraph(f, "  Error replies: ", &error)?;
+        }
         for limit in self.program_not_checked() {
             paragraph(f, "  Not checked: ", &format!("{limit}."))?;
         }

@@ -49,8 +49,21 @@ pub fn retry() -> Fix {
 
 pub fn move_instead_of_pop() -> Fix {
     let text = "A popped element exists only in the reply, which a broken connection loses. Move the element to a list of the worker, \
-                and remove it there once it is done. Or use a stream with a consumer group.";
+                and remove it there once it is done. At each start and after each broken connection, move what is left in that \
+                list back to the queue. Or use a stream with a consumer group.";
     fix("Retries", text, "BLMOVE <queue> <worker's list> LEFT RIGHT 5".to_owned())
+}
+
+pub fn recover_moved() -> Fix {
+    let text = "A move may have happened although its reply never came. At each start and after each broken connection, let the worker \
+                move what is left in its list back to the queue, until the reply is nil. If the program does that later, raise --settle.";
+    fix("Retries", text, "LMOVE <worker's list> <queue> RIGHT LEFT".to_owned())
+}
+
+pub fn use_one_shard() -> Fix {
+    let text = "A script, a transaction with WATCH, and a command such as LMOVE need all their keys on one shard. Run the cluster with \
+                one shard, as most job queues need, or give the keys the same hash tag, as in {order}:new and {order}:done.";
+    fix("Connecting", text, "rivermark chaos --shards 1 …".to_owned())
 }
 
 pub fn add_claim_loop(stream: &str, group: &str) -> Fix {

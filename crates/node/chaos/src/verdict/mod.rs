@@ -14,5 +14,7 @@ mod values;
 
 pub use broker::{BrokerVerdict, check_broker};
 pub use fixes::fail_over;
-pub use program::{Finding, ProgramRun, account_notes, check_program, moment, not_checked};
+pub use program::{
+    Finding, ProgramRun, account_notes, check_program, moment, not_checked, stranded_elements,
+};
 pub use stalls::{Impact, impacts};

@@ -3,6 +3,7 @@
 mod accounts;
 mod consumers;
 mod limits;
+mod lists;
 mod order;
 mod producers;
 mod readers;
@@ -16,6 +17,7 @@ use serde::Serialize;
 
 pub use self::accounts::account_notes;
 pub use self::limits::not_checked;
+pub use self::lists::stranded_elements;
 use super::Impact;
 use super::coverage::generations;
 use super::final_state::FinalState;
@@ -32,6 +34,8 @@ const EXAMPLES_MAX: usize = 5;
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
     Crashed,
+    #[serde(rename = "crossslot")]
+    CrossSlot,
     WrittenTwice,
     NeverWritten,
     IdempotentIdReused,
@@ -42,6 +46,7 @@ pub enum FindingKind {
     OutOfOrder,
     NeverReceived,
     Lost,
+    Stranded,
     ProducerNeverCameBack,
     ConsumerNeverCameBack,
     Stalled,
@@ -68,7 +73,10 @@ impl Finding {
     pub fn is_about_unfinished_jobs(&self) -> bool {
         matches!(
             self.kind,
-            FindingKind::NeverAcknowledged | FindingKind::NeverDelivered | FindingKind::DeadLettered
+            FindingKind::NeverAcknowledged
+                | FindingKind::NeverDelivered
+                | FindingKind::DeadLettered
+                | FindingKind::Stranded
         )
     }
 
@@ -108,6 +116,8 @@ pub struct ProgramRun<'a> {
     pub observed_ns: u64,
     /// Whether the program ran to the end, and was given time to recover.
     pub has_settled: bool,
+    /// False with `--faults none`, where a test suite may provoke errors.
+    pub has_schedule: bool,
     /// Whether `kill-program` has killed at writes, and not just by command.
     pub has_kill_points: bool,
     pub exits: &'a [Exit],
@@ -145,7 +155,9 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
     findings.extend(producers::missing(recording, run));
     findings.extend(consumers::missing(recording, run));
     findings.extend(stalls(run));
-    findings.extend(lost_pops(recording, run));
+    findings.extend(lists::lost_pops(recording, run));
+    findings.extend(lists::stranded(recording, state, run));
+    findings.extend(lists::crossings(recording, run));
     for exit in run.exits.iter().filter(|exit| !exit.status.success()) {
         let cases = vec![(exit.at_ns, moment(exit.at_ns, run.faults))];
         let summary = |_| format!("The {} failed with {}", exit.program(), exit.status);
@@ -167,15 +179,6 @@ pub fn moment(at_ns: u64, faults: &[FaultSpan]) -> String {
         format!(", {} {}", if at_ns <= fault.healed_ns { "during" } else { "after" }, fault.name)
     });
     format!("at {:.1} s{}", seconds(at_ns), fault.unwrap_or_default())
-}
-
-fn lost_pops(recording: &Recording, run: &ProgramRun<'_>) -> Option<Finding> {
-    // The end of the run cuts off the later ones.
-    let during_faults = recording.lost_pops.iter().filter(|(at_ns, _)| *at_ns <= run.healed_ns);
-    let cases = during_faults
-        .map(|(at_ns, name)| (*at_ns, format!("{} {}", name.to_uppercase(), moment(*at_ns, run.faults))));
-    let summary = |pops| format!("{pops} removed elements that never reached the program");
-    Finding::new(FindingKind::Lost, cases.collect(), ["pop", "pops"], summary, fixes::move_instead_of_pop())
 }
 
 fn stalls(run: &ProgramRun<'_>) -> Option<Finding> {

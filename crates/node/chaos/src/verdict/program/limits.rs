@@ -3,7 +3,7 @@
 use rivermark_oracle::Operation;
 use rivermark_oracle::operation::Cursor;
 
-use super::{ProgramRun, consumers, order, results};
+use super::{ProgramRun, consumers, lists, order, results};
 use crate::recording::{Origin, Record, Recording};
 use crate::verdict::coverage::{Generation, generations};
 use crate::verdict::final_state::FinalState;
@@ -70,6 +70,7 @@ pub fn not_checked(recording: &Recording, state: &FinalState, run: &ProgramRun<'
         limits.extend(of_results(&results::compare(recording, &generations, run)));
     }
     limits.extend(of_unread(recording, &generations, run));
+    limits.extend(lists::left_by_scripts(recording, state));
     limits
 }
 
