@@ -220,6 +220,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'rivermark_oldest_queue_stall_timestamp_seconds{instance="a", shard="1"}', values: 1x40 }
+      - { series: 'rivermark_oldest_queue_stall_timestamp_seconds{instance="a", shard="2"}', values: 0x40 }
+      - { series: 'rivermark_oldest_queue_stall_timestamp_seconds{instance="a", shard="3"}', values: 1+60x40 }
+    alert_rule_test:
+      - { alertname: RivermarkQueueStalled, eval_time: 15m, exp_alerts: [] }
+      - alertname: RivermarkQueueStalled
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "A list in shard 1 grows, and nobody has taken from it for 10 minutes"
+              description: "`rivermark queues` shows the list as stalled. Restart its workers, or remove it with `rivermark delete value`."
+
+  - interval: 1m
+    input_series:
       - { series: 'rivermark_oldest_undelivered_timestamp_seconds{instance="a", shard="1"}', values: 1x40 }
       - { series: 'rivermark_oldest_undelivered_timestamp_seconds{instance="a", shard="2"}', values: 0x40 }
       - { series: 'rivermark_oldest_undelivered_timestamp_seconds{instance="a", shard="3"}', values: 1+60x40 }

@@ -1,8 +1,11 @@
 """Keys, values, channels and delayed entries."""
 
+from urllib.parse import quote
+
+import pytest
 from browser import Browser
 from nodes import Nodes, add_user
-from redis import Redis
+from redis import Redis, ResponseError
 from test_views import unlock
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -44,8 +47,10 @@ def test_a_pattern_is_followed_through_many_keys(page: Browser, nodes: Nodes, db
         pipeline.set(f"{{one}}{number}", "worker-7")
     pipeline.execute()
     page.open(nodes.url("keys"))
-    page.submit("Pattern", "*2999?")
+    page.submit("Name", "*2999?")
     page.until(lambda: sorted(page.texts("[data-label=Key]")) == [f"{{one}}{n}" for n in range(29_990, 30_000)])
+    page.submit("Name", "ne}12345")
+    page.until(lambda: page.texts("[data-label=Key]") == ["{one}12345"])
     page.open(nodes.url("stream?name={one}5"))
     page.sees("worker-7")
 
@@ -65,6 +70,59 @@ def test_keys_values_and_channels_need_their_permissions(nodes: Nodes, db: Redis
         subscriber.subscribe("ann:news", "bob:news")
         assert subscriber.get_message(timeout=30)
         assert [row["name"] for row in ann.ask("v1/channels").json["rows"]] == ["ann:news"]
+
+
+def test_a_queue_is_shown_and_deleted(page: Browser, nodes: Nodes, db: Redis) -> None:
+    queue = f"mail{MARKUP}"
+    db.rpush(queue, *['{"to":"ann","tries":[1]}'] * 438)
+    db.eval("return redis.call('LPOP', KEYS[1])", 1, queue)
+    page.open(nodes.url(""))
+    page.sees("Waiting in lists", "437", queue)
+    page.click("All queues")
+    page.submit("Name", "ail<")
+    assert page.texts("[data-label=Length]") == ["437"] and page.texts("main img") == []
+    page.inspect("queues")
+    page.click(queue)
+    assert page.texts("td pre")[0].startswith('{\n  "to": "ann",\n')
+    unlock(page, nodes, f"key?name={quote(queue)}")
+    page.click("Delete the value")
+    page.sees("with 437 items")
+    page.inspect("delete-value")
+    page.submit("To confirm", queue)
+    page.sees("Deleted the value.")
+    assert not db.exists(queue)
+
+
+def test_queues_and_scripts_need_their_permissions(nodes: Nodes, db: Redis) -> None:
+    for key in ["ann:jobs", "bob:jobs"]:
+        db.rpush(key, *range(100))
+    sha1 = db.script_load("return 'secret'")
+    add_user(db, "ann", "~ann:* +llen +slowlog")
+    add_user(db, "bob", "~* +get")
+    ann, bob = (nodes.visitor().basic(name) for name in ["ann", "bob"])
+    listing = ann.ask("v1/queues").json
+    assert [row["key"] for row in listing["rows"]] == ["ann:jobs"] and listing["totals"]["length"] == 100
+    assert bob.ask("v1/queues").json["rows"] == []
+    assert [ann.ask(path).status for path in [f"script?sha1={sha1}", "v1/preview?do=delete-value&name=ann:jobs"]] == [
+        403,
+        403,
+    ]
+
+
+def test_an_aborted_script_links_to_its_source(page: Browser, nodes: Nodes, db: Redis) -> None:
+    with pytest.raises(ResponseError):
+        db.eval(f"-- {'x' * 200} {MARKUP}\nwhile true do end", 1, "report")
+    try:
+        page.open(nodes.url("slow"))
+        page.sees("Scripts aborted", "script-timeout-ms", "report")
+        page.inspect("aborted")
+        page.click("Source")
+        page.sees(MARKUP, "while true do end")
+        assert page.texts("main img") == []
+        page.inspect("script")
+    finally:
+        for node in (1, 2, 3):
+            nodes.connect(node).config_resetstat()
 
 
 def test_channels_count_the_subscribers_of_all_nodes(page: Browser, nodes: Nodes) -> None:

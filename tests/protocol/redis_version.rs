@@ -1,4 +1,4 @@
-//! The setting `redis-version`.
+//! The settings `redis-version` and `redis-mode`.
 
 use rivermark_tests::{Cluster, Connection, Flavor, RedisServer, Reply};
 
@@ -49,4 +49,24 @@ fn with_7_2_replies_have_the_fields_of_valkey() {
     assert!(
         ask(&mut cluster.connect(0), "XINFO STREAM s").items().contains(&Reply::Bulk("idmp-duration".into()))
     );
+}
+
+#[test]
+fn a_standalone_node_shows_no_sign_of_a_cluster() {
+    let mut cluster = Cluster::start(1, 1);
+    let port = router_with(&mut cluster, "redis-mode", "standalone".into());
+    for (port, mode, is_enabled) in [(port, "standalone", 0), (cluster.port(0), "cluster", 1)] {
+        let mut connection = Connection::open(port).expect("the node listens");
+        let info = ask(&mut connection, "INFO").text().expect("a text");
+        assert!(info.contains(&format!("redis_mode:{mode}\r\n")), "{info}");
+        assert!(info.contains(&format!("cluster_enabled:{is_enabled}\r\n")), "{info}");
+        assert!(
+            ask(&mut connection, "HELLO 2").items().iter().any(|item| item.text().as_deref() == Some(mode))
+        );
+        for line in ["CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER NODES"] {
+            let refusal = Reply::Error("ERR This instance has cluster support disabled".to_owned());
+            assert_eq!(ask(&mut connection, line) == refusal, is_enabled == 0, "{line}");
+        }
+        assert!(!ask(&mut connection, "LMOVE a b LEFT LEFT").is_error());
+    }
 }

@@ -1,4 +1,4 @@
-//! What every node reports of a policy that does not fit, of keys, and of a change that it previews.
+//! What every node reports of a policy that does not fit, of keys and lists, and of a change that it previews.
 
 use anyhow::{Result, ensure};
 use rivermark_tests::Reply as Wire;
@@ -42,5 +42,32 @@ pub async fn check(nodes: u64) -> Result<()> {
         send(&["XTRIM", "reported", "MAXLEN", "3"]).await? == Wire::Integer(20),
         "a preview has changed its stream"
     );
+    Ok(())
+}
+
+/// Every node must show a list that a script has popped, and the true length of each list that the run has left.
+///
+/// # Errors
+/// Says what a node has reported wrongly.
+pub async fn check_lists(nodes: u64) -> Result<()> {
+    send(&["RPUSH", "popped", "a", "b", "c"]).await?;
+    send(&["EVAL", "return redis.call('LPOP', KEYS[1])", "1", "popped"]).await?;
+    for node in 1..=nodes {
+        let report: Value = get_json(node, "/v1/queues").await?;
+        let rows = report["rows"].as_array().map_or(&[][..], Vec::as_slice);
+        let is_shown = rows.iter().any(|row| row["key"] == "popped" && row["was_popped"] == true);
+        ensure!(is_shown, "node {node} does not show a list that was popped: {report}");
+        for row in rows.iter().filter(|row| row["db"] == 0) {
+            let Wire::Integer(length) = send(&["LLEN", row["key"].as_str().unwrap_or_default()]).await?
+            else {
+                continue;
+            };
+            // It may have expired since.
+            ensure!(
+                row["length"] == length || length == 0,
+                "node {node} shows {row}, which has {length} items"
+            );
+        }
+    }
     Ok(())
 }

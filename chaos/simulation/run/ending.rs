@@ -114,6 +114,12 @@ async fn run_planned_checks(shared: &Shared) -> turmoil::Result {
         let found = reports::check(shared.plan.spec.nodes).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("reports: {error:#}")));
     }
+    if shared.plan.spec.has(Feature::Scripts)
+        && latest_topology(&shared.machines).version() >= versions::SCRIPTS
+    {
+        let found = reports::check_lists(shared.plan.spec.nodes).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("lists: {error:#}")));
+    }
     if shared.plan.spec.has(Feature::Erasure) {
         let found = erasure::check(shared.plan.spec, &tags, &shared.machines, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("erasure: {error:#}")));

@@ -191,6 +191,16 @@ groups:
           summary: "An entry in shard {{ $labels.shard }} has waited for more than 15 minutes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups --sort wait` names the group, and its page in the console says what the entries wait for."
 
+      - alert: RivermarkQueueStalled
+        expr: >-
+          time() - max by (cluster, shard) (rivermark_oldest_queue_stall_timestamp_seconds > 0) > 10 * 60
+          unless on (cluster) rivermark_standby
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A list in shard {{ $labels.shard }} grows, and nobody has taken from it for 10 minutes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "`rivermark queues` shows the list as stalled. Restart its workers, or remove it with `rivermark delete value`."
+
       - alert: RivermarkEntriesStuck
         expr: >-
           time() - max by (cluster, shard) (rivermark_oldest_pending_timestamp_seconds > 0) > 3600

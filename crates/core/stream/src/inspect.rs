@@ -4,6 +4,7 @@
 
 pub(crate) mod group;
 pub(crate) mod keys;
+mod lists;
 
 use std::sync::Arc;
 
@@ -14,6 +15,8 @@ use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
 pub use self::group::{ConsumerView, GroupTotals, GroupView, PendingView};
 pub use self::keys::{KeyView, MemberView};
+pub use self::lists::{ListTotals, ListView};
+pub use crate::keyspace::list_flows::{FOLLOWED_LISTS_MAX, LONG_LIST_ITEMS, ListFlow};
 use crate::stream::Stream;
 use crate::stream::block::Block;
 use crate::stream::entries::Finder;

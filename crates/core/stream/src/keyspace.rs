@@ -6,6 +6,7 @@
 
 mod changes;
 mod identities;
+pub(crate) mod list_flows;
 pub(crate) mod object;
 mod prepared;
 mod removed;
@@ -26,6 +27,7 @@ use rivermark_types::{BlobId, DatabaseIndex, KeyPosition, Slot, StreamKey, UnixM
 
 use self::changes::RecentChanges;
 pub(crate) use self::identities::identity_of;
+use self::list_flows::ListFlows;
 use self::object::{Object, ObjectRef, in_key_order};
 use self::prepared::PreparedValue;
 pub(crate) use self::removed::RemovedKeys;
@@ -78,6 +80,7 @@ pub(crate) struct Keyspace {
     /// Set in a copy whose changes are thrown away.
     pub is_scratch: bool,
     pub recent: RecentChanges,
+    pub list_flows: ListFlows,
     pub losses: Losses,
     pub terms: TermTimes,
     pub prepared: PreparedValue,

@@ -48,7 +48,8 @@ impl Arguments {
     /// Parses the command line of this process, or exits with a message.
     pub fn from_env() -> Self {
         passwords::hide_on_stderr();
-        let mut program = help::keep_examples_whole(path::expand_arguments(Self::program()));
+        let mut program =
+            help::group_subcommands(help::keep_examples_whole(path::expand_arguments(Self::program())));
         let matches = program.try_get_matches_from_mut(std::env::args_os()).unwrap_or_else(|error| {
             let first = std::env::args_os().nth(1).unwrap_or_default();
             if first == "users" && error.kind() == clap::error::ErrorKind::UnknownArgument {
@@ -60,6 +61,11 @@ impl Arguments {
                 && std::env::args_os().nth(2).is_some_and(|word| std::path::Path::new(&word).is_file())
             {
                 rivermark_output::say_err!("rivermark: give a configuration file with --config");
+            }
+            if first == "server"
+                && let Some(advice) = help::advice_for_redis_flag(&error)
+            {
+                rivermark_output::say_err!("rivermark: {advice}");
             }
             passwords::hide_in_usage_error(help::suggest_nested(error, &program, &first.to_string_lossy()))
                 .exit()
@@ -153,7 +159,7 @@ pub enum Action {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Copy streams from Redis, Valkey or an RDB file, with their groups
+    /// Copy streams with their groups, and values, from Redis, Valkey or an RDB file
     Import(Box<rivermark_import::ImportArguments>),
     /// Make a standby accept writes, and resume its queues
     #[command(after_help = PROMOTE_EXAMPLES)]
@@ -216,9 +222,10 @@ pub struct DevArguments {
     /// Address on which clients and the console are served. Beyond loopback, anyone may connect unless RIVERMARK_REQUIREPASS is set
     #[arg(long, value_name = "IP", default_value = "127.0.0.1", env = "RIVERMARK_DEV_BIND")]
     pub bind: std::net::IpAddr,
-    /// Number of stream shards in a new cluster
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1024))]
-    pub shards: u32,
+    /// Number of shards; most job queues need 1. Another number than last time reshards the cluster
+    /// [default: 3 in a new cluster]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub shards: Option<u32>,
     /// Data directory, with a subdirectory for each node
     #[arg(long, value_name = "DIR", default_value = "rivermark-data", env = "RIVERMARK_DEV_DATA_DIR")]
     pub data_dir: PathBuf,

@@ -7,6 +7,7 @@ mod access;
 mod certificates;
 mod directory;
 mod report;
+mod shards;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -57,6 +58,14 @@ impl Node {
         let listen = self.listen_address(offset);
         SocketAddr::new(advertised_host(listen.ip()), listen.port()).to_string()
     }
+
+    fn connection(&self) -> ConnectionArguments {
+        ConnectionArguments {
+            address: Some(self.address(HTTP_PORT_OFFSET)),
+            config: Some(self.config.clone()),
+            ..ConnectionArguments::default()
+        }
+    }
 }
 
 struct Running {
@@ -84,7 +93,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<ExitCode> {
     let certificates =
         arguments.tls.then(|| Certificates::prepare(&data_dir, arguments.nodes)).transpose()?;
     for node in &nodes {
-        let config = configure(node, &nodes, &arguments, certificates.as_ref());
+        let config = configure(node, &nodes, &arguments, directory.shards(), certificates.as_ref());
         let config = Config { cluster_secret_file: secret.clone().unwrap_or_default(), ..config };
         std::fs::write(&node.config, toml_edit::ser::to_string_pretty(&config)?)
             .with_context(|| format!("cannot write {}", node.config.display()))?;
@@ -105,7 +114,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<ExitCode> {
     }
     let mut cluster = Cluster { running, certificates, exits, format: arguments.format };
     let code = tokio::select! {
-        outcome = cluster.serve(&mut directory) => outcome,
+        outcome = cluster.serve(&mut directory, arguments.shards) => outcome,
         _ = terminate.recv() => Ok(ExitCode::SUCCESS),
         _ = interrupt.recv() => Ok(ExitCode::SUCCESS),
     };
@@ -124,7 +133,11 @@ struct Cluster {
 
 impl Cluster {
     /// Announces that the cluster is ready, then reports nodes that die, until none is left.
-    async fn serve(&mut self, directory: &mut DataDirectory) -> anyhow::Result<ExitCode> {
+    async fn serve(
+        &mut self,
+        directory: &mut DataDirectory,
+        wanted_shards: Option<u32>,
+    ) -> anyhow::Result<ExitCode> {
         let addresses: Vec<String> =
             self.running.iter().map(|node| node.node.address(HTTP_PORT_OFFSET)).collect();
         tokio::select! {
@@ -139,7 +152,16 @@ impl Cluster {
         }
         directory.is_unused = false;
         self.finish_upgrade().await;
-        say!("{}", self.report().render(self.format)?);
+        let connections: Vec<_> = self.running.iter().map(|running| running.node.connection()).collect();
+        let shards = shards::settle(&connections, directory, wanted_shards).await;
+        say!("{}", self.report(shards).render(self.format)?);
+        tokio::select! {
+            () = shards::report_crossings(&connections) => unreachable!("it polls until it is cancelled"),
+            code = self.report_exits() => Ok(code),
+        }
+    }
+
+    async fn report_exits(&mut self) -> ExitCode {
         while let Some((index, status)) = self.exits.next().await {
             let Running { node, pid } = &self.running[index];
             say_err!("node {} (pid {pid}) exited: {status}. {} still running.", node.id, self.exits.len());
@@ -148,18 +170,12 @@ impl Cluster {
             say_err!("restart it with: {program} server --config {}", node.config.display());
         }
         say_err!("all nodes have exited; their logs are next to {}", self.running[0].node.log.display());
-        Ok(ExitCode::FAILURE)
+        ExitCode::FAILURE
     }
 
     /// All nodes run this binary, so nobody has to decide when. The cluster also serves if this fails.
     async fn finish_upgrade(&self) {
-        let first = &self.running[0].node;
-        let connection = ConnectionArguments {
-            address: Some(first.address(HTTP_PORT_OFFSET)),
-            config: Some(first.config.clone()),
-            ..ConnectionArguments::default()
-        };
-        match crate::operate::finish_upgrade_if_needed(&connection).await {
+        match crate::operate::finish_upgrade_if_needed(&self.running[0].node.connection()).await {
             Ok(true) => say_err!("upgraded the cluster: earlier releases can no longer open its data"),
             Ok(false) => {}
             Err(error) => {
@@ -187,7 +203,7 @@ impl Cluster {
         }
     }
 
-    fn report(&self) -> Report {
+    fn report(&self, shards: Option<usize>) -> Report {
         let row = |Running { node, pid }: &Running| NodeReport {
             id: node.id,
             pid: *pid,
@@ -203,7 +219,7 @@ impl Cluster {
             let Pair { certificate, key } = certificates.client();
             TlsReport { authority: certificates.authority(), certificate, key }
         });
-        Report { nodes: self.running.iter().map(row).collect(), tls }
+        Report { nodes: self.running.iter().map(row).collect(), shards, tls }
     }
 }
 
@@ -269,6 +285,7 @@ fn configure(
     node: &Node,
     nodes: &[Node],
     arguments: &DevArguments,
+    shards: u32,
     certificates: Option<&Certificates>,
 ) -> Config {
     let initial_nodes = nodes
@@ -289,7 +306,7 @@ fn configure(
         rpc_address: node.listen_address(RPC_PORT_OFFSET),
         http_address: node.listen_address(HTTP_PORT_OFFSET),
         initial_nodes,
-        shards: arguments.shards,
+        shards,
         replication: REPLICATION_MAX.min(u32::from(arguments.nodes)),
         lease_reads: arguments.lease_reads,
         shutdown_ms_max: SHUTDOWN_MS_MAX,

@@ -1,10 +1,11 @@
-//! `rivermark top | streams | groups | peek | keys | get | channels`: they ask a node's JSON routes, and change nothing.
+//! `rivermark top | streams | groups | queues | peek | keys | get | channels`: they ask a node's JSON routes, and change nothing.
 
 mod arguments;
 mod condition;
 mod keys;
 mod lists;
 mod peek;
+mod queues;
 mod repeat;
 pub(crate) mod table;
 mod top;
@@ -26,6 +27,7 @@ pub fn run(command: &Inspect, read_endpoint: ReadEndpoint) -> ExitCode {
         Inspect::Top(arguments) => top::run(client, arguments).await,
         Inspect::Streams(arguments) => lists::streams(client, arguments).await,
         Inspect::Groups(arguments) => lists::groups(client, arguments).await,
+        Inspect::Queues(arguments) => queues::run(client, arguments).await,
         Inspect::Keys(arguments) => keys::list(client, arguments).await,
         Inspect::Get(arguments) => keys::get(client, arguments).await,
         Inspect::Channels(arguments) => keys::channels(client, arguments).await,

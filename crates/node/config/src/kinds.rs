@@ -271,6 +271,27 @@ pub enum ConsoleMode {
     No,
 }
 
+/// What kind of Redis a node claims to be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum RedisMode {
+    /// A node of a Redis Cluster.
+    #[default]
+    Cluster,
+    /// A single Redis.
+    Standalone,
+}
+
+impl RedisMode {
+    /// As in INFO and HELLO.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Standalone => "standalone",
+        }
+    }
+}
+
 macro_rules! words {
     ($($type:ty),+) => {$(
         impl SettingType for $type {
@@ -294,7 +315,7 @@ macro_rules! words {
         }
     )+};
 }
-words!(AuthClients, ConsoleMode, DebugAccess, LogFormat, Role);
+words!(AuthClients, ConsoleMode, DebugAccess, LogFormat, RedisMode, Role);
 
 #[cfg(test)]
 mod tests {

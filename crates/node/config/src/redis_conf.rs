@@ -69,7 +69,7 @@ const ADVICE: [(&str, &str); 20] = [
 const NO_EQUIVALENT: &str = "leave it out. Rivermark has no such setting";
 
 /// `None` unless the name is a setting of Redis that differs here, or a setting of the whole cluster.
-pub(crate) fn advice(name: &str) -> Option<String> {
+pub fn advice(name: &str) -> Option<String> {
     let name = name.to_ascii_lowercase().replace('_', "-");
     if Setting::from_name(&name).is_ok() {
         return Some(format!(

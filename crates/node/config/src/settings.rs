@@ -23,7 +23,7 @@ use rivermark_protocol::RedisVersion;
 use rivermark_types::limits;
 use serde::Serialize;
 
-use super::kinds::{ConsoleMode, DebugAccess, LogFormat, Role, Secret};
+use super::kinds::{ConsoleMode, DebugAccess, LogFormat, RedisMode, Role, Secret};
 use super::live::Live;
 use super::node_setting::{NodeSetting, SettingType, Unit, settings};
 use super::redis_version::ReportedVersion;
@@ -217,6 +217,10 @@ settings! {
     /// "7.2" is for clients that fail on the newer fields of XINFO STREAM, such as go-redis before 9.19. All commands work with
     /// either version.
     "redis-version" redis_version: ReportedVersion = ReportedVersion(RedisVersion::V8_10), flag("VERSION");
+    /// Whether this node presents itself as a node of a Redis Cluster, or as a single Redis.
+    /// "standalone" is for a cluster of one shard, and for clients that otherwise refuse commands with keys of different slots,
+    /// such as rueidis and StackExchange.Redis. The node then refuses CLUSTER, and never redirects.
+    "redis-mode" redis_mode: RedisMode = RedisMode::Cluster, flag("MODE");
     /// The master names that Sentinel clients ask for, separated by spaces or commas.
     /// SENTINEL MASTERS lists them, which is where redis-py looks. The other SENTINEL commands accept any name.
     "sentinel-names" sentinel_names: List = List(vec!["mymaster".to_owned()]), flag("NAMES");
@@ -232,10 +236,10 @@ settings! {
     /// Whether other machines may use the console as the user "default" while that user needs no password.
     /// Set it only if something else guards the HTTP port, such as a container that publishes it on loopback.
     "console-open" console_open: bool = false, flag("BOOL");
-    /// The streams that get their own metrics, as a list of patterns; empty: none.
-    /// `/metrics` needs no login, so anybody who reaches it can read the names of these streams and their groups.
+    /// The streams and list queues that get their own metrics, as a list of patterns; empty: none.
+    /// `/metrics` needs no login, so anybody who reaches it can read the names of these keys, and of their groups.
     "metrics-streams" metrics_streams: List = List::default(), flag("PATTERNS");
-    /// The maximum number of streams and groups with their own metrics on this node.
+    /// The maximum number of streams, groups and lists with their own metrics on this node. Lists come last.
     "metrics-rows-max" metrics_rows_max: usize = 2_000, min(1);
 
     ["Logs and diagnosis"]

@@ -63,7 +63,7 @@ impl Node {
     ) -> Arc<Self> {
         let config = Arc::new(config);
         let cluster = Arc::new(ClusterHandle::new(raft, config.retry_ms_max));
-        let clients = Arc::new(Clients::new(config.redis_version.0));
+        let clients = Arc::new(Clients::new(config.redis_version.0, config.redis_mode));
         let lifetime: Arc<ShutdownSignals> = Arc::default();
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
         let counted = Arc::clone(&telemetry);
@@ -94,12 +94,13 @@ impl Node {
         ));
         let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));
 
-        let scanner = Arc::new(StatsScanner::new(Arc::clone(&cluster)));
+        let scanner = Arc::new(StatsScanner::new(Arc::clone(&cluster), Arc::clone(&host)));
         let responder = Arc::new(Responder {
             cluster: Arc::clone(&cluster),
             access: Arc::clone(&access),
             clients: Arc::clone(&clients),
             searches: SearchSlots::default(),
+            counters: Arc::clone(shard_clients.counters()),
             telemetry: Arc::clone(&telemetry),
             scanner: Arc::clone(&scanner),
         });

@@ -1,6 +1,7 @@
 //! The node's measurements of client commands, which operators can inspect.
 
 pub(crate) mod colocation;
+pub mod crossings;
 pub(crate) mod durations;
 pub mod latency;
 pub mod rates;
@@ -19,6 +20,7 @@ use crate::clients::Client;
 use crate::clients::monitors::Monitors;
 use crate::process::clock::unix_time;
 use crate::telemetry::colocation::Colocation;
+use crate::telemetry::crossings::Crossings;
 use crate::telemetry::latency::{LatencyEvent, LatencyMonitor};
 use crate::telemetry::rates::Rates;
 use crate::telemetry::slot_load::SlotLoad;
@@ -33,6 +35,7 @@ pub struct Telemetry {
     pub latency: LatencyMonitor,
     pub slot_load: SlotLoad,
     pub colocation: Colocation,
+    pub crossings: Crossings,
     /// How often a pipeline has waited for a commit that `pipeline-order relaxed` would spare it, since this was last taken.
     avoidable_waits: AtomicU64,
     /// How often a pipeline or a transaction has waited for one shard after another, since this was last taken.
@@ -51,6 +54,7 @@ impl Telemetry {
             latency: LatencyMonitor::default(),
             slot_load: SlotLoad::default(),
             colocation: Colocation::default(),
+            crossings: Crossings::default(),
             avoidable_waits: AtomicU64::default(),
             cross_shard_waits: AtomicU64::default(),
             monitors: Arc::default(),

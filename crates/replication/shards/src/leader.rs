@@ -30,7 +30,7 @@ use rivermark_raft::{
 use rivermark_script::{Clock, Clocks, Runner};
 use rivermark_stream::Machine;
 use rivermark_stream::damage;
-use rivermark_types::{NodeId, SessionId, ShardId, Term};
+use rivermark_types::{NodeId, SessionId, ShardId, StreamKey, Term};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
@@ -88,6 +88,11 @@ impl ShardHost {
     /// The host has a node already.
     pub fn attach(&self, node: &Arc<RaftNode>) {
         assert!(self.node.set(Arc::downgrade(node)).is_ok(), "a host serves one node");
+    }
+
+    /// How many clients of all nodes are blocked in a pop on each list of a shard. Only its leader knows.
+    pub fn list_waiters(&self, shard: ShardId) -> BTreeMap<StreamKey, u64> {
+        self.waiters_by_shard.read().get(&shard).map(|waiters| waiters.of_lists()).unwrap_or_default()
     }
 
     /// The number of keys with blocked readers at this node's leaders, and how many of them have readers of a group.

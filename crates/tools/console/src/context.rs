@@ -50,6 +50,7 @@ pub enum Action {
     DeleteStream,
     DeleteGroup,
     DeleteEntries,
+    DeleteValue,
     Lead,
     Drain,
     Policy(PolicyAction),
@@ -62,7 +63,7 @@ impl Action {
 
     pub fn find(word: &str) -> Option<Self> {
         let others = [Self::Add, Self::Move, Self::Trim, Self::Lead, Self::Drain, Self::CloseClient];
-        let deletions = [Self::DeleteStream, Self::DeleteGroup, Self::DeleteEntries];
+        let deletions = [Self::DeleteStream, Self::DeleteGroup, Self::DeleteEntries, Self::DeleteValue];
         let others = others.into_iter().chain(deletions).chain(PolicyAction::ALL.map(Self::Policy));
         Self::ON_PENDING
             .into_iter()
@@ -97,6 +98,7 @@ impl Action {
             Self::DeleteEntries => {
                 ("delete-entries", "Delete", &["xdel", "xrange", "xinfo|groups", "xpending"])
             }
+            Self::DeleteValue => ("delete-value", "Delete the value", &["del"]),
             Self::Lead => ("lead", "Make leader", &[]),
             Self::Drain => ("drain", "Drain", &[]),
             Self::Policy(action) => action.row(),

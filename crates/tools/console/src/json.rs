@@ -8,6 +8,7 @@ use rivermark_inspect::clients::ClientsRequest;
 use rivermark_inspect::keys::{KeysRequest, ValueRequest};
 use rivermark_inspect::policy::{DeadLettersRequest, PolicyChange, PolicyTarget, TrialRequest};
 use rivermark_inspect::question::{ChannelsRequest, DefaultPoliciesRequest, PolicyRequest, UsersRequest};
+use rivermark_inspect::queues::QueuesRequest;
 use rivermark_inspect::search::SearchRequest;
 use rivermark_inspect::{
     EntriesRequest, ErrorBody, Failure, GroupColumn, ListRequest, Parameters, SeriesRequest, StreamColumn,
@@ -65,6 +66,7 @@ pub async fn answer(
             .into_response(),
             "keys" => Json(user?.ask(KeysRequest::parse(query)?).await?).into_response(),
             "value" => Json(user?.ask(ValueRequest::parse(query)?).await?).into_response(),
+            "queues" => Json(user?.ask(QueuesRequest::parse(query)?).await?).into_response(),
             "channels" => {
                 query.only(&["match"])?;
                 Json(user?.ask(ChannelsRequest { pattern: query.text("match") }).await?).into_response()

@@ -12,6 +12,7 @@ pub mod peek;
 mod permissions;
 pub mod policy;
 pub mod question;
+pub mod queues;
 pub mod search;
 pub mod select;
 pub mod status;

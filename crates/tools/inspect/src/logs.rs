@@ -10,6 +10,8 @@ pub struct NodeLogs {
     pub slow: Vec<SlowCommand>,
     pub timings: Vec<Timing>,
     pub refusals: Vec<AclDenial>,
+    #[serde(default)]
+    pub aborted_scripts: Vec<AbortedScript>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -20,6 +22,19 @@ pub struct SlowCommand {
     pub client: String,
     /// How many more commands of the same pipeline were slow.
     pub others: u64,
+    /// The SHA1 of the script that it calls.
+    #[serde(default)]
+    pub script: Option<Text>,
+}
+
+/// A script that the node has ended at a limit in the last ten minutes, as the leader of its shard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AbortedScript {
+    /// `script SHA1` or `function NAME`.
+    pub name: String,
+    pub key: Option<String>,
+    pub limit: String,
+    pub count: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -23,10 +23,11 @@ pub enum Visibility {
     Set,
     SortedSet,
     List,
+    ListLength,
 }
 
 impl Visibility {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Stream,
         Self::Groups,
         Self::Consumers,
@@ -41,6 +42,7 @@ impl Visibility {
         Self::Set,
         Self::SortedSet,
         Self::List,
+        Self::ListLength,
     ];
 
     pub fn of_contents(kind: KeyType) -> Self {
@@ -72,6 +74,7 @@ impl Visibility {
             Self::Set => "smembers",
             Self::SortedSet => "zrange",
             Self::List => "lrange",
+            Self::ListLength => "llen",
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::policy::{
     DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget, Removal, RemovalRequest,
     TrialRequest, TrialWarning,
 };
+use crate::queues::{QueueListing, QueuesRequest};
 use crate::request::{EntriesRequest, GroupColumn, ListRequest, StreamColumn};
 use crate::row::{GroupRow, Listing, StreamRow};
 use crate::search::{SearchRequest, SearchResults};
@@ -57,6 +58,9 @@ questions! {
     Trial(TrialRequest) -> Vec<TrialWarning>;
     Keys(KeysRequest) -> KeyListing;
     Value(ValueRequest) -> ValuePage;
+    Queues(QueuesRequest) -> QueueListing;
+    /// The answer is the source.
+    Script(ScriptRequest) -> Text;
     Channels(ChannelsRequest) -> Channels;
     Clients(ClientsRequest) -> ClientListing;
     /// The answer has each node's id, and its logs if it has responded.
@@ -93,6 +97,15 @@ pub struct DeadLettersInStream {
 
 pub struct ChannelsRequest {
     pub pattern: Option<Text>,
+}
+
+pub struct ScriptRequest {
+    pub sha1: Text,
+}
+
+impl ScriptRequest {
+    /// No command returns the source of a script. So this takes those that return the source of functions, and the calls of all users.
+    pub const COMMANDS: [&str; 2] = ["function|list", "slowlog|get"];
 }
 
 pub struct LogsRequest;

@@ -8,6 +8,7 @@ mod lists;
 mod mismatches;
 mod peeking;
 mod policies;
+mod queues;
 mod requests;
 mod resharding;
 mod searching;

@@ -126,6 +126,7 @@ wire_enum! {
         76 => ScriptKilled,
         77 => SourceMissing,
         78 => Postponed,
+        79 => ScriptUsesOtherShard(keys),
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

@@ -140,6 +140,8 @@ pub enum Rejection {
     ScriptCrossesShards {
         first_key: Option<StreamKey>,
     },
+    /// Like that, for a script that cannot be sent elsewhere: a key of its own shard, and the key of the other one.
+    ScriptUsesOtherShard(Box<(StreamKey, StreamKey)>),
 }
 
 impl Rejection {
@@ -223,6 +225,7 @@ impl Rejection {
             | Self::ReadOnly
             | Self::NotFollower
             | Self::ScriptCrossesShards { .. }
+            | Self::ScriptUsesOtherShard(_)
             | Self::SelectionSuspended => false,
         }
     }

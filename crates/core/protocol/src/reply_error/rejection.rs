@@ -88,7 +88,7 @@ impl From<&Rejection> for ReplyError {
             Rejection::SourceMissing => Self::NoScript,
             Rejection::ReadOnly => Self::ReadOnly,
             Rejection::NotFollower => Self::NotFollower,
-            Rejection::ScriptCrossesShards { .. } => Self::CrossShard,
+            Rejection::ScriptCrossesShards { .. } | Rejection::ScriptUsesOtherShard(_) => Self::CrossShard,
             Rejection::OrderNeedsAck => Self::OrderNeedsAck,
             Rejection::SelectionSuspended => Self::SelectionSuspended,
             Rejection::EntriesQueued(count) => Self::EntriesQueued(text(count)),

@@ -12,6 +12,7 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR this cluster is not a standby",
     // The nodes have different configurations.
     "ERR The user default was not changed",
+    "ERR This instance has cluster support disabled",
     // A node is starting, stopping or unreachable, a shard is electing its leader, or there is too much load.
     "CLUSTERDOWN ",
     "LOADING ",

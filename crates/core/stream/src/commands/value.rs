@@ -4,7 +4,9 @@ pub(super) mod lock;
 pub(super) mod multi_key;
 mod string;
 
-use rivermark_commands::command::{SetCondition, StringWrite, ValueCommand, ValueWrite};
+use std::cell::Cell;
+
+use rivermark_commands::command::{ListWrite, SetCondition, StringWrite, ValueCommand, ValueWrite};
 use rivermark_commands::{BlobResult, Outcome, Rejection, dead_letter};
 use rivermark_types::StreamKey;
 
@@ -48,14 +50,17 @@ pub(super) fn access<'a>(accesses: &mut Accesses<'a>, command: &'a ValueCommand)
 
 /// A missing key counts as an empty collection, and one that is emptied is removed.
 fn change_collection(
-    Change { keyspace, effects, .. }: &mut Change<'_>,
+    Change { keyspace, effects, stamp, .. }: &mut Change<'_>,
     key: &StreamKey,
     write: &ValueWrite,
 ) -> Result<Outcome, Rejection> {
     let wrong_type = || Rejection::WrongType(key.detached());
+    let lengths = Cell::new((0, 0));
     let apply = |value: &mut Value| {
+        let before = value.length();
         let written =
             value.change_collection(|it| it.write(write)).flatten().unwrap_or_else(|| Err(wrong_type()));
+        lengths.set((before, value.length()));
         let is_changed = matches!(written, Ok((_, true)));
         ((written, value.length() == 0), is_changed)
     };
@@ -76,6 +81,12 @@ fn change_collection(
             written
         }
     };
+    if let ValueWrite::List(write) = write
+        && written.is_ok()
+        && !keyspace.is_scratch
+    {
+        keyspace.list_flows.record(key, lengths.get(), matches!(write, ListWrite::Pop(..)), *stamp);
+    }
     let may_add_elements = write.properties().needs_memory;
     if write.value_type().has_blocking_pops() && may_add_elements && matches!(written, Ok((_, true))) {
         // This wakes blocked pops.

@@ -1,8 +1,11 @@
 //! The values of a keyspace. They are apart from its streams, so that a million of them slow no command on a stream.
 
+use std::cmp::Reverse;
+
 use rivermark_commands::value::ValueType;
 use rivermark_types::{Slot, StreamKey, versions};
 
+use super::list_flows::LONG_LIST_ITEMS;
 use super::value_key::ValueKey;
 use crate::chunk_map::ChunkMap;
 use crate::sizes;
@@ -24,6 +27,7 @@ pub struct ValueTotals {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sums {
     keys: usize,
+    list_items: usize,
     memory_bytes: usize,
     counted_bytes: usize,
     record_bytes: usize,
@@ -36,6 +40,7 @@ impl Sums {
 
     fn combine(&mut self, other: Self, operation: fn(usize, usize) -> usize) {
         self.keys = operation(self.keys, other.keys);
+        self.list_items = operation(self.list_items, other.list_items);
         self.memory_bytes = operation(self.memory_bytes, other.memory_bytes);
         self.counted_bytes = operation(self.counted_bytes, other.counted_bytes);
         self.record_bytes = operation(self.record_bytes, other.record_bytes);
@@ -51,6 +56,8 @@ pub(crate) struct Values {
     with_dead_letters: ChunkMap<StreamKey, ()>,
     /// See [`Value::has_stale_names`].
     with_stale_names: ChunkMap<StreamKey, ()>,
+    /// The long lists, roughly in the order of their lengths. See [`Share::length_class`].
+    long_lists: ChunkMap<(Reverse<u32>, StreamKey), ()>,
 }
 
 impl Values {
@@ -89,6 +96,15 @@ impl Values {
         let totals =
             |sums: Sums| ValueTotals { keys: sums.keys as u64, bytes: sums.counted_bytes(version) as u64 };
         ValueType::ALL.into_iter().zip(self.sums.map(totals))
+    }
+
+    pub fn list_items(&self) -> usize {
+        self.sums[ValueType::List as usize].list_items
+    }
+
+    /// A list comes before all that have at most half of its length.
+    pub fn long_lists(&self) -> impl ExactSizeIterator<Item = &StreamKey> {
+        self.long_lists.iter().map(|((_, key), ())| key)
     }
 
     pub fn with_dead_letters(&self) -> impl Iterator<Item = (&StreamKey, &Value)> {
@@ -130,9 +146,14 @@ impl Values {
 
     pub(super) fn change<T>(&mut self, key: &StreamKey, change: impl FnOnce(&mut Value) -> T) -> Option<T> {
         let (_, value) = self.by_key.get_mut_by(|own| own.compare(key))?;
-        let before = Share::of(key, value);
+        let mut before = Share::of(key, value);
         let result = change(value);
-        let after = Share::of(key, value);
+        let mut after = Share::of(key, value);
+        // Most pushes and pops leave a list's place in the index as it is.
+        if before.length_class == after.length_class {
+            before.length_class = None;
+            after.length_class = None;
+        }
         self.discount(key, before);
         self.count(key, after);
         Some(result)
@@ -165,6 +186,7 @@ impl Values {
         self.by_key.is_valid()
             && counted.sums == self.sums
             && counted.with_dead_letters.iter().eq(self.with_dead_letters.iter())
+            && counted.long_lists.iter().eq(self.long_lists.iter())
             && counted.with_stale_names.iter().eq(self.with_stale_names.iter())
     }
 
@@ -176,6 +198,9 @@ impl Values {
         if share.has_stale_names {
             self.with_stale_names.insert(key.detached(), ());
         }
+        if let Some(class) = share.length_class {
+            self.long_lists.insert((Reverse(class), key.detached()), ());
+        }
     }
 
     fn discount(&mut self, key: &StreamKey, share: Share) {
@@ -185,6 +210,9 @@ impl Values {
         }
         if share.has_stale_names {
             self.with_stale_names.remove(key);
+        }
+        if let Some(class) = share.length_class {
+            self.long_lists.remove(&(Reverse(class), key.clone()));
         }
     }
 }
@@ -196,14 +224,19 @@ struct Share {
     sums: Sums,
     has_dead_letters: bool,
     has_stale_names: bool,
+    /// For a long list, how often it has doubled since it became one.
+    length_class: Option<u32>,
 }
 
 impl Share {
     fn of(key: &StreamKey, value: &Value) -> Self {
+        let list_items = if value.value_type() == ValueType::List { value.length() } else { 0 };
         Self {
             kind: value.value_type(),
+            length_class: (list_items / LONG_LIST_ITEMS).checked_ilog2(),
             sums: Sums {
                 keys: 1,
+                list_items,
                 memory_bytes: sizes::KEY + key.name().len() + value.memory_bytes(),
                 counted_bytes: sizes::KEY + key.name().len() + value.counted_bytes(versions::SMALLER_VALUES),
                 record_bytes: key.name().len() + value.record_bytes(),

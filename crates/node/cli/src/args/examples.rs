@@ -15,6 +15,7 @@ pub const DEV_EXAMPLES: &str = "\
 Examples:
   rivermark dev          # RESP on 6379, 6380, 6381; data in ./rivermark-data
   rivermark dev --port 7000 --data-dir /tmp/try
+  rivermark dev --shards 1    # for Celery, RQ, BullMQ and other job queues
   rivermark dev --nodes 5 --shards 8
   rivermark dev --tls    # prints the redis-cli line to use
 

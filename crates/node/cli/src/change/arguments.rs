@@ -43,6 +43,7 @@ Examples:
 const DELETE_EXAMPLES: &str = "\
 Examples:
   rivermark delete stream orders --dry-run
+  rivermark delete value celery    # a list, or any other type but a stream
   rivermark delete group orders billing
   rivermark delete consumer orders billing worker-3
   rivermark delete entry orders 1770631200000-0";
@@ -64,7 +65,7 @@ pub enum Change {
     /// Move a group's cursor, to repeat or to skip entries
     #[command(after_help = SEEK_EXAMPLES)]
     Seek(SeekArguments),
-    /// Delete a stream, a group, a consumer or entries
+    /// Delete a stream, a value, a group, a consumer or entries
     #[command(subcommand, after_help = DELETE_EXAMPLES)]
     Delete(Delete),
 }
@@ -79,6 +80,7 @@ impl Change {
             | Self::Seek(SeekArguments { stream, .. })
             | Self::Delete(
                 Delete::Stream { stream, .. }
+                | Delete::Value { stream, .. }
                 | Delete::Group { stream, .. }
                 | Delete::Consumer { stream, .. }
                 | Delete::Entry { stream, .. },
@@ -215,6 +217,17 @@ pub struct SeekArguments {
 pub enum Delete {
     /// Delete a stream with its entries and groups
     Stream {
+        #[command(flatten)]
+        consent: Consent,
+        #[command(flatten)]
+        stream: StreamArguments,
+    },
+    /// Delete a string, a hash, a set, a sorted set or a list
+    #[command(
+        mut_arg("STREAM", |name| name.value_name("KEY").help("Name of the key")),
+        mut_arg("db", |db| db.help("Database of the key"))
+    )]
+    Value {
         #[command(flatten)]
         consent: Consent,
         #[command(flatten)]

@@ -34,6 +34,9 @@ pub async fn delete(client: &Client, command: &Delete) -> anyhow::Result<Verdict
             perform(client, stream, consent, action("delete-stream"), |_| "deleted the stream".to_owned())
                 .await
         }
+        Delete::Value { consent, stream } => {
+            perform(client, stream, consent, action("delete-value"), |_| "deleted the value".to_owned()).await
+        }
         Delete::Group { consent, stream, group } => {
             let parameters = action("delete-group").with("group", group);
             perform(client, stream, consent, parameters, |_| "deleted the group".to_owned()).await

@@ -13,13 +13,16 @@ use crate::secret;
 /// The file with the secret of the cluster.
 pub const SECRET: &str = "cluster-secret";
 const OPTIONS: &str = "dev.toml";
+const SHARDS_DEFAULT: u32 = 3;
 
-/// The options with which a data directory was created. Later starts must use the same ones.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The options of a data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct ClusterOptions {
+    /// Later starts must use the same nodes and port.
     nodes: u16,
     port: u16,
+    /// The number that was last given. `rivermark cluster reshard` may have changed the cluster's since.
     shards: u32,
 }
 
@@ -27,6 +30,7 @@ pub struct DataDirectory {
     pub path: PathBuf,
     /// While this is set, dropping the value removes what the start has created.
     pub is_unused: bool,
+    options: ClusterOptions,
     /// The directories that did not exist, the deepest first.
     created: Vec<PathBuf>,
     earlier_names: BTreeSet<String>,
@@ -45,36 +49,54 @@ impl DataDirectory {
         let is_running = matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
         let earlier_names = own_names(&path)?;
         let is_unused = !is_running && !earlier_names.iter().any(|name| name.starts_with("node-"));
-        let directory = Self { path, is_unused, created, earlier_names, _lock: lock };
-        directory.record(&ClusterOptions {
-            nodes: arguments.nodes,
-            port: arguments.port,
-            shards: arguments.shards,
-        })?;
+        let shards = arguments.shards.unwrap_or(SHARDS_DEFAULT);
+        let options = ClusterOptions { nodes: arguments.nodes, port: arguments.port, shards };
+        let mut directory = Self { path, is_unused, options, created, earlier_names, _lock: lock };
+        directory.record()?;
         Ok(directory)
     }
 
-    fn record(&self, options: &ClusterOptions) -> anyhow::Result<()> {
+    /// The number of shards that was last given, or else the default.
+    pub fn shards(&self) -> u32 {
+        self.options.shards
+    }
+
+    pub fn set_shards(&mut self, shards: u32) -> anyhow::Result<()> {
+        self.options.shards = shards;
+        self.write_options()
+    }
+
+    fn write_options(&self) -> anyhow::Result<()> {
+        let file = self.path.join(OPTIONS);
+        let draft = file.with_extension("new");
+        let written = fs::write(&draft, toml_edit::ser::to_string(&self.options)?);
+        written
+            .and_then(|()| File::open(&draft)?.sync_all())
+            .and_then(|()| fs::rename(&draft, &file))
+            .with_context(|| format!("cannot write {}", file.display()))
+    }
+
+    fn record(&mut self) -> anyhow::Result<()> {
         let file = self.path.join(OPTIONS);
         if !file.exists() {
             // A cluster that began without a secret stays without one, because nodes that were added since do not know any.
             secret::make(&self.path.join(SECRET))?;
         }
         if self.is_unused || !file.exists() {
-            return Ok(fs::write(&file, toml_edit::ser::to_string(options)?)?);
+            return self.write_options();
         }
         let unreadable = || format!("cannot read {}", file.display());
         let found: ClusterOptions =
             toml_edit::de::from_str(&fs::read_to_string(&file).with_context(unreadable)?)
                 .with_context(unreadable)?;
-        // The number of shards counts only at bootstrap, and the cluster may have been resharded since.
         ensure!(
-            (found.nodes, found.port) == (options.nodes, options.port),
+            (found.nodes, found.port) == (self.options.nodes, self.options.port),
             "{} contains a cluster created with --nodes {} --port {}: use the same options, or choose another --data-dir",
             self.path.display(),
             found.nodes,
             found.port
         );
+        self.options = found;
         Ok(())
     }
 }

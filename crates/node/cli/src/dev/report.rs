@@ -10,6 +10,8 @@ use crate::table::{ReportFormat, Table};
 pub(super) struct Report {
     /// Ordered by id.
     pub(super) nodes: Vec<NodeReport>,
+    /// The number of shards that own keys. `None` if the cluster did not tell.
+    pub(super) shards: Option<usize>,
     /// The files that clients need for TLS. Only with `--tls`.
     pub(super) tls: Option<TlsReport>,
 }
@@ -49,7 +51,12 @@ impl Report {
                 let tls = self.redis_cli().map_or_else(String::new, |line| format!("\n{line}"));
                 let console =
                     self.nodes.first().map(|node| format!("\nconsole: http://{}/", node.http_address));
-                Ok(format!("{}{}{tls}\nready", self.table(), console.unwrap_or_default()))
+                let shards = match self.shards {
+                    None => String::new(),
+                    Some(1) => "\nshards: 1".to_owned(),
+                    Some(count) => format!("\nshards: {count} (most job queues need --shards 1)"),
+                };
+                Ok(format!("{}{shards}{}{tls}\nready", self.table(), console.unwrap_or_default()))
             }
             ReportFormat::Json => serde_json::to_string(self),
         }
@@ -97,7 +104,7 @@ mod tests {
             config: format!("/data/node-{id}.toml").into(),
             log: format!("/data/node-{id}.log").into(),
         };
-        Report { nodes: (1..=3).map(node).collect(), tls: None }
+        Report { nodes: (1..=3).map(node).collect(), shards: Some(3), tls: None }
     }
 
     #[test]

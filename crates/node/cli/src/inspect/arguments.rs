@@ -21,7 +21,7 @@ Examples:
   rivermark top --view commands --address 10.0.0.2:8379
 
 Keys: the arrows move the cursor, Enter opens a stream's groups or a group's consumers, and Esc goes back. \
-g groups, s streams, c commands, n nodes, o sort, r reverse, / filter, q quit. In a pipe, it prints one screen.";
+g groups, s streams, l list queues, c commands, n nodes, o sort, r reverse, / filter, q quit. In a pipe, it prints one screen.";
 
 const STREAMS_EXAMPLES: &str = "\
 Examples:
@@ -59,6 +59,9 @@ pub enum Inspect {
     /// List consumer groups with their states and backlogs
     #[command(after_help = GROUPS_EXAMPLES)]
     Groups(GroupsArguments),
+    /// List the lists that serve as job queues, with their lengths, rates and waiting workers
+    #[command(after_help = "Examples:\n  rivermark queues --watch\n  rivermark queues 'rq:queue:*' --json")]
+    Queues(QueuesArguments),
     /// Show entries of a stream without consuming them
     #[command(after_help = PEEK_EXAMPLES)]
     Peek(Box<PeekArguments>),
@@ -80,6 +83,7 @@ impl Inspect {
         match self {
             Self::Top(TopArguments { source, .. })
             | Self::Streams(StreamsArguments { source, .. })
+            | Self::Queues(QueuesArguments { source, .. })
             | Self::Keys(KeysArguments { source, .. })
             | Self::Get(GetArguments { source, .. })
             | Self::Channels(ChannelsArguments { source, .. })
@@ -89,7 +93,7 @@ impl Inspect {
     }
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct Selection {
     /// Only names that match this pattern, such as 'orders:*'
     #[arg(long = "match", value_name = "PATTERN", value_parser = text())]
@@ -112,6 +116,11 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// With a pattern that was given without --match.
+    pub(crate) fn or_matching(&self, names: Option<&Text>) -> Self {
+        Self { pattern: self.pattern.as_ref().or(names).cloned(), ..self.clone() }
+    }
+
     pub(crate) fn request<C: Column>(&self, sort: C) -> ListRequest<C> {
         let Self { db, reverse, limit, .. } = *self;
         ListRequest { pattern: self.pattern.clone(), db, sort, reverse, limit, ..ListRequest::default() }
@@ -120,6 +129,9 @@ impl Selection {
 
 #[derive(Debug, Args)]
 pub struct StreamsArguments {
+    /// Only names that match this pattern, like --match
+    #[arg(value_name = "PATTERN", value_parser = text(), conflicts_with = "pattern")]
+    pub names: Option<Text>,
     /// Column to sort by
     #[arg(long, value_name = "COLUMN", default_value = "rate", ignore_case = true, value_parser = column::<StreamColumn>())]
     pub sort: StreamColumn,
@@ -129,6 +141,17 @@ pub struct StreamsArguments {
     /// Exit with 1 if nothing is listed, or --fail-if has nothing to check
     #[arg(long)]
     pub fail_if_empty: bool,
+    #[command(flatten)]
+    pub selection: Selection,
+    #[command(flatten)]
+    pub source: ConnectionArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct QueuesArguments {
+    /// Only names that match this pattern, like --match
+    #[arg(value_name = "PATTERN", value_parser = text(), conflicts_with = "pattern")]
+    pub names: Option<Text>,
     #[command(flatten)]
     pub selection: Selection,
     #[command(flatten)]
@@ -160,6 +183,7 @@ pub struct GroupsArguments {
 pub enum View {
     Groups,
     Streams,
+    Queues,
     Commands,
     Nodes,
 }
@@ -183,6 +207,9 @@ pub struct KeysArguments {
     /// Only names that match this pattern, such as 'lock:*'
     #[arg(value_parser = text())]
     pub pattern: Option<Text>,
+    /// Another way to give the pattern
+    #[arg(long = "match", value_name = "PATTERN", value_parser = text(), conflicts_with = "pattern")]
+    pub matching: Option<Text>,
     /// Only keys of this type: stream, string, hash, set, zset or list
     #[arg(long = "type", value_name = "TYPE", value_parser = |word: &str| Type::try_from(word.to_owned()))]
     pub kind: Option<Type>,

@@ -22,7 +22,8 @@ pub(crate) async fn list(client: &Client, arguments: &KeysArguments) -> anyhow::
     let is_sorted = arguments.sort.is_some();
     let at_once =
         if is_sorted { KeysRequest::LIMIT_MAX } else { limit.saturating_add(1).min(KeysRequest::LIMIT_MAX) };
-    let mut request = KeysRequest { pattern: arguments.pattern.clone(), db, kind, cursor: 0, limit: at_once };
+    let pattern = arguments.pattern.as_ref().or(arguments.matching.as_ref()).cloned();
+    let mut request = KeysRequest { pattern, db, kind, cursor: 0, limit: at_once };
     let mut rows: Vec<KeyRow> = Vec::new();
     let mut gaps: Vec<Gap> = Vec::new();
     while is_sorted || rows.len() <= limit {

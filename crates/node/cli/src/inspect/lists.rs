@@ -20,7 +20,8 @@ use crate::table::ReportFormat;
 const ROWS_CHECKED_AT_ONCE: usize = 100;
 
 pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> anyhow::Result<Verdict> {
-    let StreamsArguments { sort, fail_if, fail_if_empty, selection, .. } = arguments;
+    let StreamsArguments { names, sort, fail_if, fail_if_empty, selection, .. } = arguments;
+    let selection = &selection.or_matching(names.as_ref());
     let check =
         Check { groups: selection.request(GroupColumn::default()), streams: selection.pattern.clone() };
     repeat(selection.watch, async || {
@@ -110,12 +111,12 @@ fn report_invalid_times(listing: &Listing<StreamRow>) {
     );
 }
 
-fn print<Row: Serialize>(
-    listing: &Listing<Row>,
+/// Prints one round of a list.
+pub(super) fn show<T: Serialize>(
+    listing: &T,
     selection: &Selection,
-    noun: &str,
-    table: fn(&Listing<Row>) -> String,
-) -> anyhow::Result<Verdict> {
+    table: fn(&T) -> String,
+) -> anyhow::Result<()> {
     match (selection.format, selection.watch) {
         (ReportFormat::Json, _) => say!("{}", table::json(listing)?),
         (ReportFormat::Table, None) => say!("{}", table(listing)),
@@ -124,6 +125,16 @@ fn print<Row: Serialize>(
         }
         (ReportFormat::Table, Some(_)) => say!("{}\n", table(listing)),
     }
+    Ok(())
+}
+
+fn print<Row: Serialize>(
+    listing: &Listing<Row>,
+    selection: &Selection,
+    noun: &str,
+    table: fn(&Listing<Row>) -> String,
+) -> anyhow::Result<Verdict> {
+    show(listing, selection, table)?;
     let shown = listing.rows.len() as u64;
     if shown < listing.matched && !is_closed() {
         say_err!("showing {} of {} {noun}; --limit shows more", count(shown), count(listing.matched));

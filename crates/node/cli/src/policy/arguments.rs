@@ -309,8 +309,14 @@ impl Args for OptionFlags {
     fn augment_args(command: Command) -> Command {
         command.args(PolicyOption::all().map(|option| {
             let is_of_group = PolicyOption::OF_GROUP.contains(&option);
+            let aliases: &[&str] = match option {
+                PolicyOption::OrderField => &["order-field"],
+                PolicyOption::OrderPath => &["order-path"],
+                _ => &[],
+            };
             Arg::new(option.name())
                 .long(option.name())
+                .visible_aliases(aliases)
                 .value_name(option.value_name())
                 .value_parser(text().try_map(move |typed| option.parse(&typed)))
                 .help(option.meaning())

@@ -260,3 +260,25 @@ fn jobs_delayed_entries_values_and_channels_are_listed() {
     subscriber.expect("*3 $10 psubscribe $6 news:* :1");
     assert!(shell.run("rivermark channels").printed().contains("news:*  pattern"));
 }
+
+#[test]
+fn a_list_that_a_script_pops_is_shown_as_a_queue_and_can_be_deleted() {
+    let shell = Shell::new(&[]);
+    shell
+        .server
+        .perform("RPUSH jobs a b c\nRPUSH notes a\nEVAL \"return redis.call('LPOP', KEYS[1])\" 1 jobs\n");
+    let rows = |line: &str| {
+        let listing: Value = serde_json::from_str(&shell.run(line).printed()).expect("JSON");
+        let describe = |row: &Value| format!("{} {}", row["key"], row["length"]);
+        listing["rows"].as_array().expect("a list").iter().map(describe).collect::<Vec<_>>()
+    };
+    assert_eq!(rows("rivermark queues --json"), [r#""jobs" 2"#]);
+    assert!(rows("rivermark queues 'other*' --json").is_empty());
+    assert!(shell.run("rivermark top --view queues").printed().contains("jobs"));
+    assert!(shell.run("rivermark keys --match 'no*'").printed().contains("notes"));
+
+    assert!(shell.run("rivermark delete value jobs --dry-run").printed().contains("2 items"));
+    shell.server.connect().check("LLEN jobs", ":2");
+    shell.run("rivermark delete value jobs").ends(0, "2 items");
+    shell.server.connect().check("EXISTS jobs notes", ":1");
+}

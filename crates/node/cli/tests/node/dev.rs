@@ -44,6 +44,36 @@ fn the_secret_that_a_node_shows_admits_a_command_without_its_configuration() {
 }
 
 #[test]
+#[ignore = "needs namespaces: `cargo xtask test` runs it"]
+fn dev_follows_the_number_of_shards_that_was_last_given_and_points_out_crossslot() {
+    in_namespaces(|directory| {
+        let start = |flags: &str, shards: &str| {
+            let dev = format!("exec rivermark dev --nodes 1 --data-dir {} {flags} 2>&1", directory.display());
+            let mut running = Running::start(&dev);
+            running.until(shards);
+            running.until("\nready");
+            (running, Connection::open(6379).expect("the node listens"))
+        };
+        let stop = |mut running: Running, mut client: Connection| {
+            let _ = client.command(&["SHUTDOWN"]);
+            running.until("all nodes have exited");
+        };
+        let move_job = ["LMOVE", "a", "b", "LEFT", "LEFT"];
+        let (mut running, mut client) = start("", "shards: 3");
+        client.command(&["RPUSH", "a", "1", "2"]).expect("an answer");
+        assert!(client.command(&move_job).expect("an answer").is_error());
+        running.until("LMOVE with the keys \"a\" and \"b\"");
+        stop(running, client);
+
+        for flags in ["--shards 1", ""] {
+            let (running, mut client) = start(flags, "shards: 1");
+            assert!(!client.command(&move_job).expect("an answer").is_error());
+            stop(running, client);
+        }
+    });
+}
+
+#[test]
 fn a_failed_first_start_leaves_nothing_behind() {
     let directory = tempfile::tempdir().expect("a directory");
     let [port] = rivermark_tests::ports::free_ports();

@@ -41,6 +41,37 @@ fn by_default_groups_are_summed_up_without_names() {
 }
 
 #[test]
+fn lists_are_summed_up_and_named_only_after_all_streams() {
+    let (server, _file) = configured("shards = 1\nmetrics-streams = 'mail* orders'\nmetrics-rows-max = 2");
+    server.perform(
+        "RPUSH mail a b c\nEVAL \"return redis.call('LPOP', KEYS[1])\" 1 mail\nRPUSH secret a b\nLPOP secret",
+    );
+    let mut worker = server.connect();
+    worker.send("BLPOP mail:urgent 0");
+    for line in [
+        r#"rivermark_queues{shard="1"} 3"#,
+        r#"rivermark_queued_items{shard="1"} 3"#,
+        r#"rivermark_list_items_added_total{shard="1"} 5"#,
+        r#"rivermark_list_items_removed_total{shard="1"} 2"#,
+        r#"rivermark_oldest_queue_stall_timestamp_seconds{shard="1"} 0"#,
+        r#"rivermark_queue_length{db="db0",key="mail"} 2"#,
+        r#"rivermark_queue_waiting_clients{db="db0",key="mail:urgent"} 1"#,
+    ] {
+        server.wait_for_metric(line);
+    }
+    server.perform("RPUSH secret c");
+    let (_, metrics) = server.get("/metrics");
+    assert!(
+        !metrics.contains("secret") && !metrics.contains(r#"stall_timestamp_seconds{shard="1"} 0"#),
+        "{metrics}"
+    );
+
+    server.perform(ORDERS);
+    server.wait_for_metric(r#"redis_stream_group_lag{db="db0",stream="orders",group="billing"} 1"#);
+    server.wait_for_metric("rivermark_metrics_rows_left_out 2");
+}
+
+#[test]
 fn chosen_streams_have_series_up_to_the_limit() {
     let (server, _file) = configured("metrics-streams = 'orders a*'\nmetrics-rows-max = 3");
     server.perform(ORDERS);

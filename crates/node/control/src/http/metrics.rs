@@ -3,6 +3,7 @@
 //! Commands never wait for this code. It reads counters and tables that are kept elsewhere.
 
 mod exposition;
+mod queues;
 mod series;
 mod streams;
 
@@ -44,7 +45,9 @@ pub async fn render(node: &Node) -> String {
     resources(node, &mut out);
     storage(node, &mut out);
     redeliveries(node, &mut out);
-    streams::add(&tables, &led, &letters, &node.config, &mut out);
+    let mut rows = streams::add(&tables, &led, &letters, &node.config, &mut out);
+    queues::add(node, &led, &mut rows, &mut out);
+    out.add("rivermark_metrics_rows_left_out", &[], rows.left_out);
     out.render()
 }
 
@@ -349,7 +352,11 @@ mod tests {
     #[test]
     fn every_series_is_documented_and_exported() {
         let documentation = include_str!("../../../../../docs/metrics.md");
-        let source = concat!(include_str!("metrics.rs"), include_str!("metrics/streams.rs"));
+        let source = concat!(
+            include_str!("metrics.rs"),
+            include_str!("metrics/streams.rs"),
+            include_str!("metrics/queues.rs")
+        );
         for Series { name, .. } in SERIES {
             assert!(documentation.contains(&format!("`{name}`")), "{name} is not in docs/metrics.md");
             assert!(source.contains(&format!("\"{name}\"")), "{name} is listed but never exported");

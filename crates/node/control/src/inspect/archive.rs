@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_console::backend::Event;
 use rivermark_inspect::{Checkpoint, Recording};
+use rivermark_server::process::clock::unix_ms;
 use rivermark_store::{Cache, CacheError, Change};
 use rivermark_types::ShardId;
 
@@ -22,12 +23,15 @@ const EVENT: u8 = b'e';
 const SERIES: u8 = b's';
 /// Then the shard.
 const TRENDS: u8 = b't';
+/// Then nothing: it is about all shards.
+const QUEUES: u8 = b'q';
 const EVENT_BYTES_MAX: usize = 4096;
 
 pub struct Archive {
     cache: Arc<Cache>,
     stored: BTreeSet<Bytes>,
     trends: BTreeMap<ShardId, Bytes>,
+    queues: Bytes,
 }
 
 /// What an earlier process has left.
@@ -36,6 +40,7 @@ pub struct Archived {
     pub shards: BTreeMap<ShardId, ShardPast>,
     /// Oldest first.
     pub events: Vec<Event>,
+    pub queues: Bytes,
 }
 
 impl Archive {
@@ -54,7 +59,7 @@ impl Archive {
                 }
             }
         }
-        (Self { cache, stored, trends: BTreeMap::new() }, archived)
+        (Self { cache, stored, trends: BTreeMap::new(), queues: archived.queues.clone() }, archived)
     }
 
     /// Saves new events and trends, and about `series_max` changed series. Blocks on the disk, unless nothing has changed.
@@ -79,6 +84,13 @@ impl Archive {
                 ));
             }
             wanted.insert(key);
+        }
+        wanted.insert(key(QUEUES, &[]));
+        if series_max > 0 {
+            let queues = scanner.queue_trends.lock().save(unix_ms());
+            if std::mem::replace(&mut self.queues, queues.clone()) != queues {
+                puts.push((key(QUEUES, &[]), queues));
+            }
         }
         let tables = scanner.tables();
         let pasts = scanner.pasts();
@@ -110,6 +122,9 @@ impl Archived {
     /// Ignores keys of other releases.
     fn add(&mut self, key: Bytes, value: &Bytes, now: u64) -> Option<()> {
         let (kind, rest) = key.split_first()?;
+        if *kind == QUEUES {
+            self.queues = value.clone();
+        }
         let shard = ShardId::new(u32::from_be_bytes(*rest.first_chunk()?));
         match *kind {
             EVENT => {

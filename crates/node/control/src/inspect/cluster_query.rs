@@ -19,6 +19,7 @@ use rivermark_inspect::policy::{
     DeadLetters, DeadLettersRequest, PolicyReport, PolicyTarget, Removal, RemovalRequest, TrialRequest,
     TrialWarning,
 };
+use rivermark_inspect::queues::{QueueListing, QueuesRequest};
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
     CountRequest, DeadLetterCount, Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, ListRequest,
@@ -365,6 +366,14 @@ impl ClusterQuery {
             self.ask_shards(|topology| topology.slot_owners().map(|shard| shard.id).collect(), topic).await;
         let gaps = answers.iter().filter_map(|answer| answer.gap.clone()).collect();
         Ok(request.merge(answers.into_iter().flat_map(|answer| answer.result).collect(), gaps))
+    }
+
+    pub async fn queues(&self, request: QueuesRequest) -> QueueListing {
+        let topic = ShardRequest::Queues(request.clone());
+        let answers =
+            self.ask_shards(|topology| topology.slot_owners().map(|shard| shard.id).collect(), topic).await;
+        let gaps = answers.iter().filter_map(|answer| answer.gap.clone()).collect();
+        request.merge(answers.into_iter().flat_map(|answer| answer.result).collect(), gaps, unix_ms())
     }
 
     pub async fn value(&self, request: ValueRequest) -> Result<ValuePage, Failure> {

@@ -2,23 +2,38 @@
 
 use rivermark_acl::AllowedKeys;
 use rivermark_inspect::Text;
-use rivermark_inspect::logs::{AclDenial, NodeLogs, SlowCommand, Timing};
+use rivermark_inspect::logs::{AbortedScript, AclDenial, NodeLogs, SlowCommand, Timing};
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::{resolve, table};
 use rivermark_server::clients::access::{Access, Principal, Reason};
 use rivermark_server::telemetry::Telemetry;
+use rivermark_shards::Counters;
 use rivermark_types::DatabaseIndex;
 use rivermark_types::limits::{SLOW_LOG_ARGUMENT_BYTES_MAX, SLOW_LOG_ARGUMENTS_MAX};
 
 /// How many of the latest entries of each log are considered.
 const ENTRIES_MAX: usize = 256;
 
-pub(super) fn visible_to(account: &Principal, telemetry: &Telemetry, access: &Access) -> NodeLogs {
+pub(super) fn visible_to(
+    account: &Principal,
+    telemetry: &Telemetry,
+    access: &Access,
+    counters: &Counters,
+) -> NodeLogs {
     let readable = account.permissions().keys_for(table::find(b"xrange").expect("a known command"));
     let mut logs = NodeLogs::default();
     if account.may("slowlog|get", DatabaseIndex::default(), b"") {
         logs.slow = telemetry.slow_log.commands(ENTRIES_MAX);
+        let aborted = counters.refused_scripts.recent().into_iter().map(|(refusal, count)| AbortedScript {
+            name: refusal.script,
+            key: refusal.key,
+            limit: refusal.cause.name().to_owned(),
+            count,
+        });
+        logs.aborted_scripts = aborted.collect();
         if !readable.is_all() {
+            let is_readable = |key: &String| readable.contains_in_every_database(key.as_bytes());
+            logs.aborted_scripts.retain(|script| script.key.as_ref().is_some_and(is_readable));
             logs.slow.retain(|command| has_only_readable_keys(&readable, command));
             // The other commands of a pipeline may be for streams that this user must not learn of.
             for command in &mut logs.slow {

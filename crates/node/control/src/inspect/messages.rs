@@ -5,6 +5,7 @@ use rivermark_inspect::clients::{ClientRef, ClientsRequest};
 use rivermark_inspect::keys::{KeysRequest, ValueRequest};
 use rivermark_inspect::peek::{DetailRequest, DryRunRequest};
 use rivermark_inspect::policy::{DeadLettersRequest, PolicyTarget, RemovalRequest, TrialRequest};
+use rivermark_inspect::queues::QueuesRequest;
 use rivermark_inspect::search::SearchRequest;
 use rivermark_inspect::{
     CountRequest, EntriesRequest, GroupColumn, ListRequest, SeriesRequest, StreamColumn, Text,
@@ -41,6 +42,7 @@ pub(super) enum ShardRequest {
     Trial(TrialRequest),
     Keys(KeysRequest),
     Value(ValueRequest),
+    Queues(QueuesRequest),
 }
 
 /// How current a replica is; greater is better. A response about a shard is a pair of this and a `Result`.

@@ -24,6 +24,7 @@ use rivermark_server::clients::access::{Access, Principal};
 use rivermark_server::cluster::handle::{ClusterHandle, position};
 use rivermark_server::process::clock::unix_ms;
 use rivermark_server::telemetry::Telemetry;
+use rivermark_shards::Counters;
 use rivermark_shards::link::peer::check_hello;
 use rivermark_stream::Machine;
 use rivermark_types::{BlobRef, DatabaseIndex, ShardId, StreamKey};
@@ -33,7 +34,6 @@ use serde::Serialize;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use crate::inspect::dead_letter_indexes::DeadLetterIndexes;
 use crate::inspect::messages::{Freshness, InspectRequest, ShardRequest, encode};
 use crate::inspect::misses::with_misses;
 use crate::inspect::scanner::{ShardPast, StatsScanner};
@@ -51,6 +51,7 @@ pub struct Responder {
     pub searches: SearchSlots,
     pub telemetry: Arc<Telemetry>,
     pub scanner: Arc<StatsScanner>,
+    pub counters: Arc<Counters>,
 }
 
 impl Responder {
@@ -83,7 +84,9 @@ impl Responder {
             InspectRequest::Shard(shard, topic) => {
                 self.answer_for(ShardId::new(*shard), account, topic).await?
             }
-            InspectRequest::Logs => encode(&logs::visible_to(account, &self.telemetry, &self.access)),
+            InspectRequest::Logs => {
+                encode(&logs::visible_to(account, &self.telemetry, &self.access, &self.counters))
+            }
             InspectRequest::Series(request) => encode(&self.series(account, request)),
             InspectRequest::Clients(request) => {
                 encode(&clients::list(account, &self.clients, node, request).await)
@@ -127,7 +130,7 @@ impl Responder {
             freshness,
             may: &may,
             searches: &self.searches,
-            letters: &self.scanner.letters,
+            scanner: &self.scanner,
         };
         Ok(reader.answer(topic.clone()).await)
     }
@@ -228,7 +231,7 @@ struct ReplicaReader<'a> {
     freshness: Freshness,
     may: &'a (dyn Fn(Visibility, u8, &[u8]) -> bool + Sync),
     searches: &'a SearchSlots,
-    letters: &'a DeadLetterIndexes,
+    scanner: &'a StatsScanner,
 }
 
 impl ReplicaReader<'_> {
@@ -290,8 +293,12 @@ impl ReplicaReader<'_> {
             ShardRequest::Trial(request) => self.encode(self.trial(request).await),
             ShardRequest::Keys(request) => self.encode(Ok(self.keys(&request))),
             ShardRequest::Value(request) => self.encode(self.value(request).await),
+            ShardRequest::Queues(request) => {
+                let (rows, totals) = self.scanner.queues_of(self.replica);
+                self.encode(Ok(request.select(rows, totals.has_more, self.may)))
+            }
             ShardRequest::CountDeadLetters(requests) => {
-                self.encode(self.letters.count(self.replica, requests).await)
+                self.encode(self.scanner.letters.count(self.replica, requests).await)
             }
         }
     }

@@ -10,11 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_commands::{BlobResult, Blobs, MissingBlob};
+use rivermark_inspect::queues::{QueueRow, QueueTrends, ShardLists};
 use rivermark_inspect::{Checkpoint, Checkpoints, Recording, StatsScan, Table};
 use rivermark_raft::{PinnedBlobs, Replica, ReplicaStatus};
 use rivermark_server::cluster::handle::{ClusterHandle, position};
 use rivermark_server::process::clock::unix_ms;
+use rivermark_shards::ShardHost;
 use rivermark_stream::Machine;
+use rivermark_stream::inspect::ListTotals;
 use rivermark_types::{BlobRef, ShardId};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
@@ -47,6 +50,8 @@ pub struct StatsScanner {
     wanted: Notify,
     pub(super) letters: DeadLetterIndexes,
     pasts: Mutex<BTreeMap<ShardId, Arc<Mutex<ShardPast>>>>,
+    host: Arc<ShardHost>,
+    pub(super) queue_trends: Mutex<QueueTrends>,
 }
 
 /// What the scans of a replica leave behind, besides the latest table.
@@ -87,18 +92,21 @@ impl ScanResult {
 }
 
 impl StatsScanner {
-    pub fn new(cluster: Arc<ClusterHandle>) -> Self {
+    pub fn new(cluster: Arc<ClusterHandle>, host: Arc<ShardHost>) -> Self {
         Self {
             cluster,
             latest: watch::Sender::default(),
             wanted: Notify::new(),
             pasts: Mutex::default(),
+            host,
+            queue_trends: Mutex::default(),
             letters: DeadLetterIndexes::default(),
         }
     }
 
     /// Continues from what an earlier process has saved.
-    pub fn restore(&self, pasts: BTreeMap<ShardId, ShardPast>) {
+    pub fn restore(&self, pasts: BTreeMap<ShardId, ShardPast>, queues: &[u8]) {
+        self.queue_trends.lock().restore(queues, unix_ms());
         self.pasts.lock().extend(pasts.into_iter().map(|(shard, past)| (shard, Arc::new(Mutex::new(past)))));
     }
 
@@ -108,6 +116,19 @@ impl StatsScanner {
 
     pub fn past_of(&self, shard: ShardId) -> Arc<Mutex<ShardPast>> {
         Arc::clone(self.pasts.lock().entry(shard).or_default())
+    }
+
+    /// Looks at the lists of a replica now. That takes a bounded time, so it needs no scan.
+    pub fn queues_of(&self, replica: &Replica) -> (Vec<QueueRow>, ListTotals) {
+        let shard = replica.shard();
+        let waiters = self.host.list_waiters(shard);
+        let is_current = is_ready(&replica.status());
+        let now = replica.now();
+        let mut trends = self.queue_trends.lock();
+        let (views, totals) = replica.with_machine(|machine: &Machine| {
+            (machine.list_views(trends.remembered().chain(waiters.keys()), now), machine.list_totals())
+        });
+        (trends.observe(&ShardLists { shard, views, waiters, is_current, now: now.get() }), totals)
     }
 
     /// Whether a replica has not been scanned since it caught up.
@@ -228,9 +249,12 @@ impl StatsScanner {
         if self.cluster.raft.has_caught_up() {
             self.reassign_pasts(&shards);
         }
+        self.queue_trends.lock().retain_shards(&shards);
         let series_max = SERIES_MAX.div_ceil(shards.len().max(1));
         for shard in shards {
             let Some(replica) = self.cluster.raft.replica(shard) else { continue };
+            // For the rates, and so that a follower knows its queues when it takes over.
+            self.queues_of(&replica);
             let before = self.tables().get(&shard).cloned();
             let (table, scans) =
                 scan_and_record(&replica, before.as_deref(), inherited, &self.past_of(shard), series_max)

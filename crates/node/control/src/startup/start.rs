@@ -75,7 +75,7 @@ pub async fn start(mut config: Config) -> anyhow::Result<Running> {
     let (archive, archived) = platform.cache.clone().map(|cache| Archive::open(cache, unix_ms())).unzip();
     let running = start_on(platform, listeners, certificates, config).await?;
     if let Some(archived) = archived {
-        running.node.scanner.restore(archived.shards);
+        running.node.scanner.restore(archived.shards, &archived.queues);
         running.node.health_monitor.events.restore(archived.events);
     }
     running.services.spawn(trends::follow(Arc::clone(&running.node), archive));

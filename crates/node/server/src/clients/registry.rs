@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use rivermark_config::RedisMode;
 use rivermark_protocol::commands::parsed::{CallerPolicy, ClientKill};
 use rivermark_protocol::{Protocol, RedisVersion};
 use rivermark_router::Transport;
@@ -30,11 +31,12 @@ pub struct Clients {
     pub pauses: Pauses,
     pub reply_budget: Arc<ReplyBudget>,
     redis_version: RedisVersion,
+    pub redis_mode: RedisMode,
 }
 
 impl Clients {
-    pub fn new(redis_version: RedisVersion) -> Self {
-        Self { redis_version, ..Self::default() }
+    pub fn new(redis_version: RedisVersion, redis_mode: RedisMode) -> Self {
+        Self { redis_version, redis_mode, ..Self::default() }
     }
 
     /// Registers a new connection, which starts as the user `account`. Returns `None` if there are already `max`

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rivermark_cluster::{Command as ClusterCommand, DEFAULT_USER, Setting, Topology};
 use rivermark_commands::Command;
-use rivermark_config::{Config, NodeSetting, plain, rewrite};
+use rivermark_config::{Config, NodeSetting, RedisMode, plain, rewrite};
 use rivermark_protocol::commands::parsed::UserChange;
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::offload;
@@ -41,7 +41,7 @@ fn fixed_parameters(config: &Config) -> [(&'static str, String); 16] {
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
         ("client-query-buffer-limit", REQUEST_BYTES_MAX.to_string()),
-        ("cluster-enabled", "yes".to_owned()),
+        ("cluster-enabled", if config.redis_mode == RedisMode::Cluster { "yes" } else { "no" }.to_owned()),
         ("databases", DATABASES.to_string()),
         ("dir", config.data_dir.display().to_string()),
         ("latency-tracking", "yes".to_owned()),
@@ -108,6 +108,9 @@ fn plan(config: &Config, pairs: &[(Bytes, Bytes)]) -> Result<Changes, ReplyError
             // Some frameworks set what they need whenever they connect, even if it is set already.
             Parameter::Node(setting) if is_current_value(config, setting, text) => {}
             Parameter::Fixed(known) if is_equivalent(&known, plain(text)) => {}
+            Parameter::Fixed(_) if lower == "notify-keyspace-events" => {
+                return Err(refused("there are no keyspace notifications in Rivermark".to_owned()));
+            }
             Parameter::Node(_) | Parameter::Fixed(_) => {
                 return Err(refused("can't set immutable config".to_owned()));
             }
@@ -241,6 +244,12 @@ mod tests {
             let refused = reply(&config, &[(name, other)]);
             assert!(refused.ends_with("can't set immutable config"), "{name} {other}: {refused}");
         }
+    }
+
+    #[test]
+    fn keyspace_notifications_are_refused_with_the_reason() {
+        let refused = reply(&Config::default(), &[("notify-keyspace-events", "Ex")]);
+        assert!(refused.ends_with("there are no keyspace notifications in Rivermark"), "{refused}");
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub fn execute_immediately(
     command: ConnectionCommand,
 ) -> Result<Frame, ReplyError> {
     let frame = match command {
-        ConnectionCommand::Hello(hello) => self::hello(access, state, client, hello)?,
+        ConnectionCommand::Hello(hello) => self::hello(access, clients, state, client, hello)?,
         ConnectionCommand::Auth(credentials) => {
             authenticate(access, state, client, &credentials)?;
             Frame::OK
@@ -136,6 +136,7 @@ fn authenticate(
 
 fn hello(
     access: &Access,
+    clients: &Clients,
     state: &mut ConnectionState,
     client: &Client,
     hello: Hello,
@@ -163,7 +164,7 @@ fn hello(
         ("version", Frame::literal(client.redis_version.number())),
         ("proto", Frame::Integer(proto)),
         ("id", Frame::Integer(client.id.get().cast_signed())),
-        ("mode", Frame::literal("cluster")),
+        ("mode", Frame::literal(clients.redis_mode.name())),
         ("role", Frame::literal("master")),
         ("modules", Frame::Array(Vec::new())),
     ]))

@@ -8,13 +8,16 @@ use std::sync::Arc;
 use rivermark_cluster::Topology;
 use rivermark_cluster::settings::Redirects;
 use rivermark_commands::command::{CommandSpread, MultiKeyWrite, Step};
+use rivermark_commands::script::Script;
 use rivermark_commands::{Command, Query};
+use rivermark_config::RedisMode;
 use rivermark_protocol::commands::channels::{includes_events, is_for_events_only};
-use rivermark_protocol::commands::parsed::{BlockingReadGroup, ConnectionCommand, NodeCommand};
+use rivermark_protocol::commands::parsed::{BlockingReadGroup, Code, ConnectionCommand, NodeCommand};
 use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, resolve, table};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_request::{Authorised, Caller, Prepared};
 use rivermark_router as router;
+use rivermark_router::redirect::Redirect;
 use rivermark_router::slices::needs_slices;
 use rivermark_router::{owner_of, plan_move, plan_query, sole_owner};
 use rivermark_types::Slot;
@@ -63,6 +66,7 @@ pub fn dispatch(
         audit =
             Some(Box::new(audit::of_command(&state.account, client.peer(), state.database, spec, &request)));
     }
+    let mut script = None;
     let (planned, executed) = match admitted {
         Err(error) => {
             count_rejected(&node.telemetry, spec, &request, &error);
@@ -73,6 +77,11 @@ pub fn dispatch(
         Ok((spec, authorised)) => {
             feed_monitors(&node.telemetry, state, client, spec, &request);
             let prepared = authorised.prepare(|| node.shards.next_seed());
+            if let Ok(Prepared { parsed: Parsed::Script(call), .. }) = &prepared
+                && let Code::Source(Script { hash, .. }) | Code::Hash(hash) = &call.code
+            {
+                script = Some(hash.clone());
+            }
             let planned =
                 prepared.and_then(|prepared| plan(node, state, client, &topology, spec, &request, prepared));
             (planned, Some((spec, request)))
@@ -89,7 +98,11 @@ pub fn dispatch(
     let spec = executed.as_ref().map(|(spec, _)| *spec);
     let slow_log_args = match executed {
         Some((spec, request)) if node.telemetry.logs_slow_commands() => {
-            Some(SlowLogArgs::keep(spec, request))
+            let arguments = SlowLogArgs::keep(spec, request);
+            Some(match script {
+                Some(hash) => SlowLogArgs::WithScript(Box::new((arguments, hash))),
+                None => arguments,
+            })
         }
         _ => None,
     };
@@ -191,6 +204,9 @@ fn admit<'a>(
     {
         return Err(full);
     }
+    if node.config.redis_mode == RedisMode::Standalone && spec.name.starts_with("cluster|") {
+        return Err(ReplyError::ClusterDisabled);
+    }
     debug::allow(node.config.enable_debug_command, client, spec)?;
     Ok(authorised)
 }
@@ -216,7 +232,7 @@ fn plan(
 ) -> Result<(Shape, Next), ReplyError> {
     redirect(node, topology, client, spec, request)?;
     add_connection(&mut parsed, Marker { node, state, client });
-    note_colocation(node, &parsed, topology);
+    note_keys(node, spec, &parsed, topology);
     let permit = || Permit::new(&state.account, spec, request, state.database);
     let next = match parsed {
         Parsed::Reply(_) if state.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
@@ -265,9 +281,11 @@ fn plan(
     Ok((Shape::Plain, next))
 }
 
-/// Records a request that works only as long as two of its slots share a shard.
-fn note_colocation(node: &Node, parsed: &Parsed, topology: &Topology) {
+/// Records a request that needs its keys on one shard: it is about to get CROSSSLOT, or works only as long as two slots share a shard.
+fn note_keys(node: &Node, spec: &'static CommandSpec, parsed: &Parsed, topology: &Topology) {
     let keys: Vec<_> = match parsed {
+        // Its report tells which of the keys it has used.
+        Parsed::Script(script) => return node.telemetry.crossings.check(spec.name, &script.keys, topology),
         Parsed::Command(Command::Lock(lock)) => lock.keys.iter().collect(),
         Parsed::Command(Command::MultiKey(write)) | Parsed::Pop(write, _)
             if !matches!(**write, MultiKeyWrite::SetStrings(_)) =>
@@ -277,10 +295,11 @@ fn note_colocation(node: &Node, parsed: &Parsed, topology: &Topology) {
         Parsed::Query(Query::Combine(combination, _)) => combination.keys.iter().collect(),
         _ => return,
     };
-    if let Some(other) = keys.iter().find(|other| other.slot() != keys[0].slot())
-        && owner_of(keys.iter().copied(), topology).is_some()
-    {
+    let Some(other) = keys.iter().find(|other| other.slot() != keys[0].slot()) else { return };
+    if owner_of(keys.iter().copied(), topology).is_some() {
         node.telemetry.colocation.record(keys[0], other);
+    } else {
+        node.telemetry.crossings.check(spec.name, keys, topology);
     }
 }
 
@@ -380,14 +399,25 @@ fn redirect(
     node: &Node,
     topology: &Topology,
     client: &Client,
-    spec: &CommandSpec,
+    spec: &'static CommandSpec,
     request: &Request,
 ) -> Result<(), ReplyError> {
-    if topology.settings().redirects() == Redirects::Forward {
+    if topology.settings().redirects() == Redirects::Forward
+        || node.config.redis_mode == RedisMode::Standalone
+    {
         return Ok(());
     }
-    let slots = spec.keys_of(request)?.filter_map(|index| request.get(index)).map(Slot::of);
-    let view = node.config.address_view_at(client.local().port());
-    router::redirect::redirect(topology, &node.cluster.observation(), client.transport, slots)
-        .map_or(Ok(()), |redirect| Err(redirected(translate_redirect(view, redirect))))
+    let names = || spec.keys_of(request).map(|indexes| indexes.filter_map(|index| request.get(index)));
+    let slots = names()?.map(Slot::of);
+    let observation = node.cluster.observation();
+    let Some(redirect) = router::redirect::redirect(topology, &observation, client.transport, slots) else {
+        return Ok(());
+    };
+    if matches!(redirect, Redirect::CrossSlot)
+        && let Some(first) = names()?.next()
+    {
+        let other = names()?.find(|name| Slot::of(name) != Slot::of(first));
+        node.telemetry.crossings.record(spec.name, other.map(|other| [first, other]));
+    }
+    Err(redirected(translate_redirect(node.config.address_view_at(client.local().port()), redirect)))
 }

@@ -117,7 +117,7 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         Section::CommandStats => commands::command_stats(&node.telemetry.stats),
         Section::ErrorStats => commands::error_stats(&node.telemetry.stats),
         Section::LatencyStats => commands::latency_stats(&node.telemetry.stats),
-        Section::Cluster => cluster::health(node.health.summary()),
+        Section::Cluster => cluster::health(node.config.redis_mode, node.health.summary()),
         Section::Time => cluster::time(&node.health.times_ahead().await),
         Section::Keyspace => cluster::keyspace(&node.shards, node.config.redis_version.0).await,
         // There are no modules.

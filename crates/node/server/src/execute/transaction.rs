@@ -182,6 +182,7 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
 /// Returns the outcomes of the steps, or the reply to an EXEC that has none.
 async fn plan_and_apply(node: &Node, transaction: &Transaction) -> Result<Vec<Outcome>, Answer> {
     if transaction.has_script() {
+        node.telemetry.crossings.check("exec", transaction.keys(), &node.cluster.topology());
         return match Box::pin(scripts::propose(node, Command::Transaction(transaction.clone()))).await? {
             Outcome::Transaction(outcomes) => {
                 note_colocation(node, transaction);
@@ -191,7 +192,10 @@ async fn plan_and_apply(node: &Node, transaction: &Transaction) -> Result<Vec<Ou
         };
     }
     let attempt = move |topology: Arc<Topology>| async move {
-        let plan = plan_transaction(transaction.clone(), &topology).map_err(unroutable)?;
+        let plan = plan_transaction(transaction.clone(), &topology).map_err(|error| {
+            node.telemetry.crossings.check("exec", transaction.keys(), &topology);
+            unroutable(error)
+        })?;
         note_colocation(node, transaction);
         Ok::<_, Answer>((plan.join, apply(node, &topology, plan.parts).await?))
     };

@@ -33,6 +33,8 @@ pub enum SlowLogArgs {
     Request(&'static CommandSpec, Request),
     /// The arguments of a large request, clipped.
     Clipped(Request),
+    /// The call of a script, with its SHA1.
+    WithScript(Box<(SlowLogArgs, Bytes)>),
 }
 
 impl SlowLogArgs {
@@ -48,7 +50,12 @@ impl SlowLogArgs {
         match self {
             Self::Request(spec, request) => clipped(spec, request),
             Self::Clipped(arguments) => arguments,
+            Self::WithScript(call) => call.0.into_arguments(),
         }
+    }
+
+    fn script(&self) -> Option<Bytes> {
+        if let Self::WithScript(call) = self { Some(Bytes::copy_from_slice(&call.1)) } else { None }
     }
 }
 
@@ -82,6 +89,7 @@ struct Entry {
     id: u64,
     unix_s: u64,
     micros: u64,
+    script: Option<Bytes>,
     arguments: Request,
     client: Arc<ClientIdentity>,
 }
@@ -149,6 +157,7 @@ impl SlowLog {
                 id: 0,
                 unix_s,
                 micros: u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX),
+                script: args.script(),
                 arguments: args.into_arguments(),
                 client: Arc::clone(&sender),
             })
@@ -180,6 +189,7 @@ impl SlowLog {
             words: entry.words().map(Text).collect(),
             client: format!("{} {}", entry.client.address, Text(entry.client.name.clone())),
             others: *others,
+            script: entry.script.clone().map(Text),
         };
         self.state.lock().summaries.iter().take(count).map(command).collect()
     }

@@ -4,7 +4,7 @@
 //! whatever makes a condition true, one of the two detects it. A background task detects conditions that become true
 //! through time alone (CLAIM). When this node loses leadership, all readers are redirected to the new leader.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rivermark_commands::Effect;
 use rivermark_raft::{EncodedPart, Leadership, Replica};
 use rivermark_stream::Machine;
+use rivermark_types::StreamKey;
 use rivermark_types::limits::GRANT_MS_MAX;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -70,6 +71,10 @@ impl LeaderWaiters {
     /// The number of keys with readers, and how many of them have readers of a group.
     pub fn blocking_keys(&self) -> (u64, u64) {
         self.state.lock().waiters.blocking_keys(None)
+    }
+
+    pub fn of_lists(&self) -> BTreeMap<StreamKey, u64> {
+        self.state.lock().waiters.of_lists()
     }
 
     /// Queues a reader, or redirects it to the leader.

@@ -99,6 +99,21 @@ impl Waiters {
         (id, self.check(id, machine, grant_until))
     }
 
+    /// How many readers wait for each list.
+    pub fn of_lists(&self) -> BTreeMap<StreamKey, u64> {
+        let mut counts = BTreeMap::new();
+        for waiter in self.waiters.values() {
+            if let WaitCondition::Pop(wait, _) = &waiter.condition
+                && wait.kind == ValueType::List
+            {
+                for key in BTreeSet::from_iter(&wait.keys) {
+                    *counts.entry(key.detached()).or_default() += 1;
+                }
+            }
+        }
+        counts
+    }
+
     /// A woken reader found nothing. It resumes waiting at its old position, and its grant is released. Returns the
     /// readers to wake.
     pub fn rearm(&mut self, id: WaiterId, machine: &impl MachineView, grant_until: Instant) -> Vec<WaiterId> {

@@ -1,14 +1,17 @@
-//! Deleting a stream, a group or single entries, which cancels delayed ones.
+//! Deleting a value, a stream, a group or single entries, which cancels delayed ones.
 
-use rivermark_inspect::{Entries, EntriesRequest, Failure, Id, ListRequest};
+use rivermark_inspect::keys::{KeyType, ValueRequest, ValueType};
+use rivermark_inspect::{Entries, EntriesRequest, Failure, Id, ListRequest, Text};
 
 use super::effects;
 use super::plan::{Confirmation, Plan, ProposedChange, Work, require_leader, words};
 use crate::context::{Action, RequestContext, Target};
-use crate::html::{Block, name};
-use crate::views::tables;
+use crate::html::{Block, Span, counted, name, spans};
+use crate::views::{keys, tables};
 
 const ENTRIES_MAX: usize = 100;
+const MEMBERS_SHOWN: usize = 5;
+const MEMBER_BYTES_SHOWN: usize = 120;
 
 pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, Failure> {
     let target = if action == Action::DeleteGroup { context.group()?.0 } else { context.stream()? };
@@ -37,6 +40,49 @@ pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, 
         work: Ok(Work::Command(target.clone(), command)),
     };
     Ok(Plan { target: Some(target), preview, offer: Some(offer) })
+}
+
+pub async fn plan_for_value(context: &RequestContext<'_>) -> Result<Plan, Failure> {
+    let target = context.stream()?;
+    context.check(Action::DeleteValue, &target)?;
+    let whole = ValueRequest::of(target.stream.clone(), target.db);
+    let found = context
+        .user
+        .ask(ValueRequest { limit: MEMBERS_SHOWN, bytes_max: Some(MEMBER_BYTES_SHOWN), ..whole })
+        .await?;
+    require_leader(&found.gaps)?;
+    let (one, many) = match found.row.kind.0 {
+        KeyType::Value(ValueType::String) => ("byte", "bytes"),
+        KeyType::Value(ValueType::Hash) => ("field", "fields"),
+        KeyType::Value(ValueType::Set | ValueType::SortedSet) => ("member", "members"),
+        KeyType::Value(ValueType::List) => ("item", "items"),
+        KeyType::Stream | KeyType::None => {
+            return Err(
+                format!("`{}` is a stream, which `rivermark delete stream` deletes", target.stream).into()
+            );
+        }
+    };
+    let length = counted(found.row.length.unwrap_or(0), one, many);
+    let summary = format!(
+        "This deletes the {} {} with {length}. It begins with:",
+        found.row.kind.name(),
+        target.stream_label()
+    );
+    let (_, contents) = keys::contents(&found, &target, 0);
+    let contents =
+        if let Block::Code(text) = contents { Block::Text(spans![Span::Code(text)]) } else { contents };
+    let offer = ProposedChange {
+        parameters: target.parameters(),
+        inputs: Vec::new(),
+        confirmation: Confirmation::TypedText("the name of the key", name(&target.stream)),
+        button: Action::DeleteValue.label().to_owned(),
+        work: Ok(Work::Command(target.clone(), vec![Text::of("DEL"), target.stream.clone()])),
+    };
+    Ok(Plan {
+        target: Some(target),
+        preview: vec![Block::Text(spans![summary]), contents],
+        offer: Some(offer),
+    })
 }
 
 async fn show_entries(

@@ -29,6 +29,7 @@ impl<'a> Dialog<'a> {
             Action::DeleteStream | Action::DeleteGroup | Action::DeleteEntries => {
                 delete::plan(action, context).await
             }
+            Action::DeleteValue => delete::plan_for_value(context).await,
             Action::Lead | Action::Drain => cluster::plan(action, context).await,
             Action::CloseClient => client::plan(context).await,
             Action::SendAgain | Action::Release | Action::Reassign | Action::Acknowledge => {
@@ -94,6 +95,7 @@ impl<'a> Dialog<'a> {
         let mut page = Page { banners: vec![result], ..self.empty_page("Back") };
         match (self.action, &self.plan.target) {
             (Action::DeleteStream, _) => page.actions = spans![Span::link("Back", "streams")],
+            (Action::DeleteValue, _) => page.actions = spans![Span::link("Back", "keys")],
             (Action::DeleteGroup, Some(target)) => {
                 page.actions = spans![Span::link("Back", target.whole().href())]
             }
@@ -109,6 +111,9 @@ impl<'a> Dialog<'a> {
         let (subtitle, back) = match &self.plan.target {
             Some(target) if target.group.is_some() => {
                 (spans!["Group ", target.link(), " of ", target.stream_label()], target.href())
+            }
+            Some(target) if self.action == Action::DeleteValue => {
+                (spans!["Key ", target.link()], target.href())
             }
             Some(target) => (spans!["Stream ", target.link()], target.href()),
             None if self.action == Action::CloseClient => (spans![], "clients".to_owned()),
@@ -136,6 +141,7 @@ impl<'a> Dialog<'a> {
             Action::Trim => format!("Trimmed {entries}."),
             Action::DeleteEntries => format!("Deleted {entries}."),
             Action::DeleteStream => "Deleted the stream.".to_owned(),
+            Action::DeleteValue => "Deleted the value.".to_owned(),
             Action::DeleteGroup => "Deleted the group.".to_owned(),
             _ => "Moved the group.".to_owned(),
         }]

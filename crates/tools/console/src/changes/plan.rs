@@ -50,7 +50,7 @@ pub struct Claim {
 }
 
 pub fn require_leader(gaps: &[Gap]) -> Result<(), Failure> {
-    let message = "the stream's shard has no leader, so a preview could be wrong";
+    let message = "the key's shard has no leader, so a preview could be wrong";
     if gaps.is_empty() { Ok(()) } else { Err(Failure::Unavailable(message.to_owned())) }
 }
 

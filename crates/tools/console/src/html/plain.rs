@@ -32,6 +32,7 @@ impl Line {
             Span::Text(text)
             | Span::Muted(text)
             | Span::Code(text)
+            | Span::Preformatted(text)
             | Span::Link(text, _)
             | Span::Time(_, text) => text.clone(),
             Span::Badge(text, _) => format!("{}.", text.trim_end_matches('.')),

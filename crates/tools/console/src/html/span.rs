@@ -43,6 +43,8 @@ pub enum Span {
     Text(String),
     Muted(String),
     Code(String),
+    /// Text whose lines and indentation matter.
+    Preformatted(String),
     /// The text and the URL.
     Link(String, String),
     /// A link to a change.

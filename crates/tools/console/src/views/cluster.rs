@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 
 use futures_util::join;
+use rivermark_inspect::queues::QueuesRequest;
 use rivermark_inspect::status::{ClusterStatus, Finding, Health, ShardStatus, describe_left};
 use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, StreamColumn, Totals};
 use rivermark_output::human;
 use rivermark_wire::peer::NodeStatus;
 
-use super::{charts, lists, problems, resources, tables, verdict};
+use super::{charts, lists, problems, queues, resources, tables, verdict};
 use crate::backend::Backend;
 use crate::context::{Action, RequestContext, Target};
 use crate::html::{
@@ -76,7 +77,8 @@ fn goal(status: &ClusterStatus) -> Option<Banner> {
 async fn add_streams(page: &mut Page, context: &RequestContext<'_>) -> Result<Vec<(u64, Line)>, Failure> {
     let top_groups = |sort, limit| context.user.ask(ListRequest { sort, limit, ..ListRequest::default() });
     let top_streams = context.user.ask(ListRequest::<StreamColumn> { limit: ROWS, ..ListRequest::default() });
-    let (streams, groups, groups_with_losses, charts) = join!(
+    let (list_queues, streams, groups, groups_with_losses, charts) = join!(
+        context.user.ask(QueuesRequest { limit: ROWS, ..QueuesRequest::default() }),
         top_streams,
         top_groups(GroupColumn::State, PROBLEM_GROUPS_SHOWN),
         top_groups(GroupColumn::LastLost, ROWS),
@@ -88,13 +90,15 @@ async fn add_streams(page: &mut Page, context: &RequestContext<'_>) -> Result<Ve
         verdict::of_gaps(&streams.gaps, context.now)
             .or_else(|| verdict::of_groups(&groups.totals, context.now)),
     );
+    let list_queues = list_queues?;
+    queues::add_summary(page, &list_queues);
     if streams.matched == 0 && groups.matched == 0 {
-        if streams.gaps.is_empty() {
+        if streams.gaps.is_empty() && list_queues.rows.is_empty() {
             page.sections.push(lists::first_steps(context));
         }
         return Ok(Vec::new());
     }
-    page.tiles = tiles(&streams.totals, &groups.totals);
+    page.tiles.extend(tiles(&streams.totals, &groups.totals));
     groups.rows.retain(|row| row.state > GroupState::Ok);
     if !groups.rows.is_empty() {
         let section = Section::new(
@@ -129,10 +133,14 @@ fn tiles(streams: &Totals, groups: &Totals) -> Vec<Tile> {
             streams.added_per_second.map(human::rate),
             spans!["added to all streams"],
         ),
-        Tile::new("Backlog", groups.undelivered + groups.pending, spans![groups.pending, " of them pending"]),
+        Tile::new(
+            "Backlog of groups",
+            groups.undelivered + groups.pending,
+            spans![groups.pending, " of them pending"],
+        ),
         Tile::new("Streams", streams.streams, spans!["with ", all_groups]),
         Tile::new(
-            "Stored",
+            "Stored in streams",
             human::bytes(streams.bytes),
             spans!["in ", counted(streams.entries, "entry", "entries")],
         ),

@@ -23,6 +23,9 @@ pub fn wrap(mut page: Page, gate: &Gate, principal: Option<&Principal>, here: &s
     let may = |command| principal.is_some_and(|principal| principal.user.may(command, 0, b""));
     let mut tabs =
         vec![("Cluster", "./"), ("Streams", "streams"), ("Groups", "groups"), ("Failed", "failed")];
+    if may("llen") {
+        tabs.push(("Queues", "queues"));
+    }
     if may("scan") {
         tabs.push(("Keys", "keys"));
     }

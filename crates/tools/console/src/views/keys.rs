@@ -8,31 +8,40 @@ use rivermark_inspect::keys::{
 use rivermark_inspect::{Failure, link};
 use rivermark_output::human;
 
+use super::lists::containing;
 use super::{value as shown, verdict};
-use crate::context::{RequestContext, Target};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Block, Form, Grid, Heading, Input, Page, Row, Section, Span, Tile, name, spans};
 
 const ROWS: usize = 50;
-const MEMBER_BYTES_MAX: usize = 1024;
+const MEMBER_BYTES_MAX: usize = 4096;
 const STRING_BYTES_MAX: usize = 64 * 1024;
 
 pub async fn list(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let before = context.query.number("shown", 0..=ROWS - 1)?.unwrap_or(0);
     let query = context.query.without(&["shown"]);
-    let request = KeysRequest { limit: ROWS - before, ..KeysRequest::parse(&query)? };
+    let request = KeysRequest::parse(&query)?;
+    let is_first_page = request.cursor == 0 || context.query.text("shown").is_some();
+    let request =
+        KeysRequest { pattern: request.pattern.as_ref().map(containing), limit: ROWS - before, ..request };
     let listing = context.user.ask(request).await?;
     let mut page = Page { tab: "keys", continuation: Some(String::new()), ..Page::dialog("Keys") };
     page.subtitle = spans!["Streams and values of all databases, in no particular order"];
     page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
     let types = ["any".to_owned()].into_iter().chain(Type::all().into_iter().map(String::from)).collect();
     let form = Form::get("keys")
-        .input(Input::new("search", "match", "Pattern").hint("lock:*").value(query.text("match")))
+        .input(
+            Input::new("search", "match", "Name")
+                .hint("a part, or a pattern such as lock:*")
+                .value(query.text("match")),
+        )
         .input(Input::new("select", "type", "Type").suggest(types).value(query.text("type")));
     let total = before + listing.rows.len();
     let found = match (total, &listing.cursor) {
         (1.., _) => Block::Grid(table(&listing.rows)),
         (0, Some(_)) => Block::Empty(spans!["No key matches so far."]),
-        (0, None) => Block::Empty(spans!["No further key matches. In a pattern, * stands for any text."]),
+        (0, None) if is_first_page => Block::Empty(spans!["No key matches."]),
+        (0, None) => Block::Empty(spans!["No further key matches."]),
     };
     let mut blocks = vec![Block::Form(form.button("Find")), found];
     if let Some(cursor) = &listing.cursor {
@@ -80,6 +89,10 @@ pub async fn value(context: &RequestContext<'_>) -> Result<Page, Failure> {
     }
     let mut page = Page::live(&target.stream_label(), "keys");
     page.banners.extend(verdict::of_gaps(&found.gaps, context.now));
+    if found.row.kind.0 != KeyType::Stream {
+        let offered = context.offered(&[Action::DeleteValue], &target, &found.gaps);
+        page.actions.0.extend(offered.into_iter().map(|action| action.button(target.parameters())));
+    }
     let (length, contents) = contents(&found, &target, offset);
     page.tiles = vec![
         Tile::new("Type", found.row.kind.name(), spans![]),
@@ -106,7 +119,11 @@ fn is_clipped(member: &Member) -> bool {
 }
 
 /// Also returns the tile with the length.
-fn contents(ValuePage { row, members, .. }: &ValuePage, target: &Target, offset: usize) -> (Tile, Block) {
+pub(crate) fn contents(
+    ValuePage { row, members, .. }: &ValuePage,
+    target: &Target,
+    offset: usize,
+) -> (Tile, Block) {
     let (unit, first_column) = match row.kind.0 {
         KeyType::Stream | KeyType::None => {
             return (
@@ -136,7 +153,11 @@ fn contents(ValuePage { row, members, .. }: &ValuePage, target: &Target, offset:
             .map(name)
             .or_else(|| member.score.clone())
             .unwrap_or_else(|| index.to_string());
-        Row::new(index, &[spans![label], spans![shown::brief(&member.value, member.value_bytes)]][skipped..])
+        let value = match shown::json(&member.value) {
+            Some(json) => Span::Preformatted(json),
+            None => shown::brief(&member.value, member.value_bytes).into(),
+        };
+        Row::new(index, &[spans![label], spans![value]][skipped..])
     });
     let grid = Grid::new(first_column.into_iter().chain([Heading::wide("Value")]), rows);
     (Tile::new(unit, row.length, spans![]), Block::grid_or(grid, "There are no more."))

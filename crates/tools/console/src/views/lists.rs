@@ -80,7 +80,7 @@ pub fn first_steps(context: &RequestContext<'_>) -> Section {
         )),
         Block::Code(format!("{} XADD orders '*' item book quantity 2", context.backend.redis_cli())),
         Block::Text(sentence(
-            "to bring your streams over from Redis, run `rivermark import redis://HOST:6379`",
+            "to bring your data over from Redis, run `rivermark import redis://HOST:6379 --values`",
         )),
     ];
     blocks.extend(add_anywhere(context).map(|button| Block::Text(spans![button])));
@@ -92,18 +92,19 @@ fn add_anywhere(context: &RequestContext<'_>) -> Option<Span> {
         .then(|| Action::Add.button(Parameters::default()))
 }
 
-/// A filter without `*` or `?` finds the names that contain it.
 fn request<C: Column>(query: &Parameters) -> Result<ListRequest<C>, Failure> {
     let request = ListRequest::parse(query)?;
-    let pattern = request.pattern.map(|typed| {
-        let typed = typed.0.trim_ascii();
-        if typed.contains(&b'*') || typed.contains(&b'?') {
-            return Text::of(typed);
-        }
-        let literal: Vec<u8> = typed.iter().flat_map(|byte| [b'\\', *byte]).collect();
-        Text::of([b"*", &literal[..], b"*"].concat())
-    });
-    Ok(ListRequest { pattern, ..request })
+    Ok(ListRequest { pattern: request.pattern.as_ref().map(containing), ..request })
+}
+
+/// The pattern for what was typed into a search box. Without `*` or `?`, it finds the names that contain the text.
+pub(super) fn containing(typed: &Text) -> Text {
+    let typed = typed.0.trim_ascii();
+    if typed.contains(&b'*') || typed.contains(&b'?') {
+        return Text::of(typed);
+    }
+    let literal: Vec<u8> = typed.iter().flat_map(|byte| [b'\\', *byte]).collect();
+    Text::of([b"*", &literal[..], b"*"].concat())
 }
 
 struct List<'a, C> {

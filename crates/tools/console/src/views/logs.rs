@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 
-use rivermark_inspect::logs::{AclDenial, NodeLogs, SlowCommand, Timing};
+use rivermark_inspect::logs::{AbortedScript, AclDenial, NodeLogs, SlowCommand, Timing};
 use rivermark_inspect::question::{LogsRequest, UsersRequest};
 use rivermark_inspect::{Failure, UserRow};
 
+use super::functions::source_link;
 use crate::context::RequestContext;
 use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, listed, name, sentence, spans};
 
@@ -40,7 +41,12 @@ pub async fn slow(context: &RequestContext<'_>) -> Result<Page, Failure> {
     page.subtitle =
         sentence("commands that took longer than `slowlog-log-slower-than`, including disk and quorum");
     if context.user.may("slowlog|get", 0, b"") {
-        let grid = slowest(&largest(&logs, |logs| &logs.slow, |command| command.micros), context.now);
+        let aborted = largest(&logs, |logs| &logs.aborted_scripts, |script| script.count);
+        if !aborted.is_empty() {
+            let grid = Block::Grid(aborted_scripts(context, &aborted));
+            page.sections.push(section("Scripts aborted in the last ten minutes", &logs, grid));
+        }
+        let grid = slowest(context, &largest(&logs, |logs| &logs.slow, |command| command.micros));
         page.sections.push(section(
             "Slowest on all nodes",
             &logs,
@@ -58,15 +64,39 @@ pub async fn slow(context: &RequestContext<'_>) -> Result<Page, Failure> {
     if page.sections.is_empty() { Err(Failure::may_not_run("slowlog|get")) } else { Ok(page) }
 }
 
-fn slowest(commands: &[(u64, &SlowCommand)], now: u64) -> Grid {
+fn aborted_scripts(context: &RequestContext<'_>, scripts: &[(u64, &AbortedScript)]) -> Grid {
+    let rows = scripts.iter().map(|(node, script)| {
+        let mut call = spans![Span::Code(script.name.clone()), " "];
+        call.0.extend(source_link(context, script.name.strip_prefix("script ").map(str::as_bytes)));
+        let cells = [
+            spans![script.count],
+            spans![node.to_string()],
+            spans![&*script.limit],
+            spans![script.key.clone()],
+            call,
+        ];
+        Row::new(format!("{node} {} {}", script.name, script.limit), cells)
+    });
+    let [node, limit, key] = ["Node", "Limit", "First key"].map(Heading::text);
+    Grid::new([Heading::numeric("Times"), node, limit, key, Heading::wide("Script")], rows)
+}
+
+fn slowest(context: &RequestContext<'_>, commands: &[(u64, &SlowCommand)]) -> Grid {
     let rows = commands.iter().map(|(node, command)| {
         let mut words = spans![Span::Code(command.words.iter().map(name).collect::<Vec<_>>().join(" "))];
         if command.others > 0 {
             words.0.extend([" and ".into(), command.others.into(), " more in a pipeline".into()]);
         }
+        let calls_function =
+            command.words.first().is_some_and(|word| word.0.to_ascii_lowercase().starts_with(b"fcall"));
+        if (calls_function || command.script.is_some())
+            && let Some(source) = source_link(context, command.script.as_ref().map(|sha1| &sha1.0[..]))
+        {
+            words.0.extend([" ".into(), source]);
+        }
         let cells = [
             spans![millis(command.micros), Span::Bar(command.micros * 100 / commands[0].1.micros.max(1))],
-            spans![Span::time(command.at, now)],
+            spans![Span::time(command.at, context.now)],
             spans![node.to_string()],
             spans![&*command.client],
             words,

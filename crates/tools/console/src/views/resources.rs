@@ -88,7 +88,8 @@ pub fn values(cluster: &ClusterStatus) -> Option<Section> {
         return None;
     }
     let rows = by_type.into_iter().map(|(kind, totals)| {
-        Row::new(kind, [spans![kind.clone()], spans![totals.keys], spans![human::bytes(totals.bytes)]])
+        let keys = Span::Link(kind.clone(), format!("keys?type={kind}"));
+        Row::new(kind, [spans![keys], spans![totals.keys], spans![human::bytes(totals.bytes)]])
     });
     let headings = [Heading::text("Type"), Heading::numeric("Keys"), Heading::numeric("Memory")];
     Some(Section::new("Values", [Block::Grid(Grid::new(headings, rows))]))

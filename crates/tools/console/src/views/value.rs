@@ -30,13 +30,14 @@ pub fn hex(bytes: &[u8]) -> String {
 }
 
 pub fn text(value: &Text) -> String {
-    match value.readable() {
-        Some(text) if text.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok() => {
-            indent(text)
-        }
-        Some(text) => text.to_owned(),
-        None => value.to_string(),
-    }
+    json(value).unwrap_or_else(|| value.readable().map_or_else(|| value.to_string(), str::to_owned))
+}
+
+/// The value with indentation, if it is a JSON object or array.
+pub fn json(value: &Text) -> Option<String> {
+    let is_json =
+        |text: &&str| text.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok();
+    value.readable().filter(is_json).map(indent)
 }
 
 /// Changes only the space between the tokens of valid JSON. Parsing it would round numbers and merge repeated names.

@@ -89,6 +89,9 @@ fn execute(change: &mut Change<'_>, write: &MultiKeyWrite) -> Result<Outcome, Re
 
 fn pop(change: &mut Change<'_>, Pop { keys, kind, end, count }: &Pop) -> Result<Outcome, Rejection> {
     let Some(key) = keys.iter().find(|key| change.keyspace.contains(key)) else {
+        for key in keys.iter().filter(|_| *kind == ValueType::List) {
+            note_empty_pop(change, key);
+        }
         return Ok(Outcome::NilArray);
     };
     let write = match (kind, end) {
@@ -112,6 +115,12 @@ fn pop(change: &mut Change<'_>, Pop { keys, kind, end, count }: &Pop) -> Result<
     Ok(ValueOutcome::Mixed(reply).into())
 }
 
+fn note_empty_pop(change: &mut Change<'_>, key: &StreamKey) {
+    if !change.keyspace.is_scratch {
+        change.keyspace.list_flows.record(key, (0, 0), true, change.stamp);
+    }
+}
+
 /// The push comes first: it may be rejected, and a list that is rotated must not lose its deadline by being empty.
 fn move_item(
     change: &mut Change<'_>,
@@ -120,6 +129,7 @@ fn move_item(
 ) -> Result<Outcome, Rejection> {
     let index = if from_end == End::Front { 0 } else { -1 };
     let Outcome::Bytes(item) = read(change, from, ValueRead::List(ListRead::Index(index)))? else {
+        note_empty_pop(change, from);
         return Ok(Outcome::Nil);
     };
     let push = if to_end == End::Front { ListWrite::PushFront } else { ListWrite::PushBack };

@@ -166,8 +166,13 @@ impl ScriptShard<'_, '_> {
         for key in step.keys() {
             if !contains(slots, key.slot()) {
                 let is_first = !self.recording.has_used_key && call.keys.is_empty();
-                return Err(Abort::Refused(Rejection::ScriptCrossesShards {
-                    first_key: is_first.then(|| key.detached()),
+                let own = call.keys.first().or(call.routing_key.as_ref());
+                return Err(Abort::Refused(match own {
+                    // Only a node that extends scripts knows this rejection.
+                    Some(own) if !is_first && call.extension.is_some() => {
+                        Rejection::ScriptUsesOtherShard(Box::new((own.detached(), key.detached())))
+                    }
+                    _ => Rejection::ScriptCrossesShards { first_key: is_first.then(|| key.detached()) },
                 }));
             }
             self.recording.has_used_key = true;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use rivermark_dial::http::http_get;
+use rivermark_inspect::queues::{QueueListing, QueuesRequest};
 use rivermark_inspect::{Column, GroupColumn, GroupRow, GroupState, Listing, StreamColumn, StreamRow, Text};
 use rivermark_output::human::{bytes, count, rate};
 use serde::Serialize;
@@ -12,9 +13,10 @@ use serde::Serialize;
 use super::cluster::{Cluster, NodeRow, node_table};
 use super::commands::{self, CommandRow, Reading, command_table};
 use super::cursor::Subject;
-use super::view_state::{COMMAND_ORDERS, CONSUMER_ORDERS, NODE_ORDERS, Query};
+use super::view_state::{COMMAND_ORDERS, CONSUMER_ORDERS, NODE_ORDERS, QUEUE_ORDERS, Query};
 use crate::client::Client;
 use crate::inspect::arguments::{Selection, View};
+use crate::inspect::queues::queue_table;
 use crate::inspect::table::{self, stream_name};
 use crate::table::{Table, or_unknown};
 
@@ -30,6 +32,8 @@ pub(super) struct Screen {
     cluster: Cluster,
     streams: Listing<StreamRow>,
     groups: Listing<GroupRow>,
+    /// Unless it is the chosen view, only the longest. Empty if the node is of an earlier release.
+    queues: QueueListing,
     commands: Vec<CommandRow>,
     nodes: Vec<NodeRow>,
     /// Nodes whose commands are not counted, because this machine does not reach them.
@@ -55,6 +59,7 @@ impl<'a> ScreenFetcher<'a> {
         let groups = self.path::<GroupColumn>(query, View::Groups);
         let (cluster, streams, mut groups): (_, _, Listing<GroupRow>) =
             tokio::try_join!(client.ask::<Cluster>("/v1/status"), client.ask(&streams), client.ask(&groups))?;
+        let queues = self.queues(query).await?;
         let mut commands = Vec::new();
         let mut nodes = Vec::new();
         let mut nodes_left_out = Vec::new();
@@ -85,7 +90,19 @@ impl<'a> ScreenFetcher<'a> {
                     query.arrange(consumers, CONSUMER_ORDERS, |row| row.consumer.as_ref(), limit);
             }
         }
-        Ok(Screen { query: query.clone(), cluster, streams, groups, commands, nodes, nodes_left_out })
+        Ok(Screen { query: query.clone(), cluster, streams, groups, queues, commands, nodes, nodes_left_out })
+    }
+
+    async fn queues(&self, query: &Query) -> anyhow::Result<QueueListing> {
+        let mut request = QueuesRequest { pattern: None, db: self.selection.db, limit: 1 };
+        if query.view != View::Queues {
+            return Ok(self.client.ask(&request.path()).await.unwrap_or_default());
+        }
+        request.pattern.clone_from(&query.pattern);
+        request.limit = QueuesRequest::LIMIT_MAX;
+        let listing: QueueListing = self.client.ask(&request.path()).await?;
+        let rows = query.arrange(listing.rows, QUEUE_ORDERS, |row| row.key.as_ref(), self.selection.limit);
+        Ok(QueueListing { rows, ..listing })
     }
 
     /// The request for the list of `view`. Unless that list is on the screen, only its totals are needed.
@@ -161,6 +178,18 @@ impl Screen {
                 count(groups.failed)
             ),
         ];
+        if let Some(longest) = self.queues.rows.iter().max_by_key(|row| row.length) {
+            let totals = &self.queues.totals;
+            lines.push(format!(
+                "List queues: {}   items: {}   in/s: {}   out/s: {}   longest: {} ({})",
+                count(totals.queues),
+                count(totals.length),
+                rate(totals.added_per_second),
+                rate(totals.removed_per_second),
+                stream_name(&longest.key, longest.db),
+                count(longest.length)
+            ));
+        }
         let lost = groups.lost.unwrap_or(0).max(streams.streams_lost);
         if lost > 0 || groups.dead_lettered > 0 {
             lines.push(format!("Lost: {}   dead-lettered: {}", count(lost), count(groups.dead_lettered)));
@@ -191,6 +220,7 @@ impl Screen {
             }
             (_, View::Groups) => ("Groups".to_owned(), self.groups.matched),
             (_, View::Streams) => ("Streams".to_owned(), self.streams.matched),
+            (_, View::Queues) => ("List queues".to_owned(), self.queues.totals.queues),
             (_, View::Commands) => ("Commands".to_owned(), 0),
             (_, View::Nodes) => ("Nodes".to_owned(), 0),
         };
@@ -222,6 +252,7 @@ impl Screen {
                 .iter()
                 .map(|row| Subject::Stream { db: row.db, stream: row.stream.clone() })
                 .collect(),
+            View::Queues => self.queues.rows.iter().map(|row| Subject::Other(row.key.clone())).collect(),
             View::Commands => {
                 self.commands.iter().map(|row| Subject::Other(Text::of(&row.command))).collect()
             }
@@ -238,6 +269,7 @@ impl Screen {
             View::Groups if stdout().is_terminal() => table::groups(&self.groups).with_first("WAIT"),
             View::Groups => table::groups(&self.groups),
             View::Streams => table::streams(&self.streams),
+            View::Queues => queue_table(&self.queues),
             View::Commands => command_table(&self.commands),
             View::Nodes => node_table(&self.nodes),
         }

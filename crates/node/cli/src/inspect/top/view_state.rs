@@ -5,6 +5,7 @@ use std::mem::{replace, take};
 
 use anyhow::Context;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use rivermark_inspect::queues::QueueRow;
 use rivermark_inspect::{Column, ConsumerRow, GroupColumn, StreamColumn, Text};
 use rivermark_types::glob::glob_matches;
 
@@ -30,6 +31,13 @@ pub(super) const NODE_ORDERS: &[Order<NodeRow>] = &[
     ("uptime", |row| Some(row.uptime_ms)),
     ("clients", |row| Some(row.clients)),
     ("leads", |row| Some(row.leads.len() as u64)),
+];
+
+pub(super) const QUEUE_ORDERS: &[Order<QueueRow>] = &[
+    ("length", |row| Some(row.length)),
+    ("in", |row| row.added_per_second.map(|rate| (rate * 1000.0) as u64)),
+    ("out", |row| row.removed_per_second.map(|rate| (rate * 1000.0) as u64)),
+    ("waiting", |row| Some(row.waiting)),
 ];
 
 pub(super) const CONSUMER_ORDERS: &[Order<ConsumerRow>] = &[
@@ -119,6 +127,7 @@ impl ViewState {
             (None, KeyCode::Char('/')) => self.typed = Some(String::new()),
             (None, KeyCode::Char('g')) => self.show(View::Groups),
             (None, KeyCode::Char('s')) => self.show(View::Streams),
+            (None, KeyCode::Char('l')) => self.show(View::Queues),
             (None, KeyCode::Char('c')) => self.show(View::Commands),
             (None, KeyCode::Char('n')) => self.show(View::Nodes),
             (None, KeyCode::Char('o')) => query.column = (query.column + 1) % query.columns().len(),
@@ -144,7 +153,7 @@ impl ViewState {
 
     /// The last two lines of the screen.
     pub(super) fn help(&self) -> [String; 2] {
-        let views = "g groups  s streams  c commands  n nodes";
+        let views = "g groups  s streams  l lists  c commands  n nodes";
         if let Some(typed) = &self.typed {
             return [format!("filter: {}_", Text::of(typed)), "Enter keeps it, Esc clears it".to_owned()];
         }
@@ -213,6 +222,7 @@ impl Query {
             View::Groups if self.lists_consumers() => CONSUMER_ORDERS.iter().map(|(name, _)| *name).collect(),
             View::Groups => GroupColumn::ALL.iter().map(|column| column.name()).collect(),
             View::Streams => StreamColumn::ALL.iter().map(|column| column.name()).collect(),
+            View::Queues => QUEUE_ORDERS.iter().map(|(name, _)| *name).collect(),
             View::Commands => COMMAND_ORDERS.iter().map(|(name, _)| *name).collect(),
             View::Nodes => NODE_ORDERS.iter().map(|(name, _)| *name).collect(),
         }

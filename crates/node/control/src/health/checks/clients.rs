@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rivermark_cluster::settings::Redirects;
+use rivermark_inspect::Text;
 use rivermark_inspect::status::Finding;
 use rivermark_output::human;
 use rivermark_server::clients::pubsub::Subscribers;
 use rivermark_server::clients::sentinel::Sentinel;
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::telemetry::Telemetry;
+use rivermark_server::telemetry::crossings::Crossing;
 use rivermark_shards::{Counters, RefusalCause, ScriptRefusal};
 use rivermark_wire::peer::NodeStatus;
 
@@ -18,6 +21,8 @@ const NOTIFICATION_PREFIXES: [&str; 5] =
     ["__keyspace@", "__keyevent@", "__keyspace*", "__keyevent*", "__key*"];
 /// How many master names or scripts a hint lists.
 const NAMES_MAX: usize = 4;
+/// The kind of the hint that clients get CROSSSLOT.
+pub const CROSSSLOT_HINT: &str = "crossslot";
 const REFUSED_COMMANDS: &str = "refused-commands";
 const REFUSED_SCRIPTS: &str = "refused-scripts";
 /// The hint about the cache of scripts comes when the loaded ones take this much of it.
@@ -51,6 +56,7 @@ impl ClientHints {
         let hints: Vec<_> = [
             self.master_names(),
             self.notifications(),
+            self.crossings(),
             self.refused_commands(),
             self.refused_scripts(),
             self.script_cache(),
@@ -96,6 +102,32 @@ impl ClientHints {
         );
         let advice = "a library may hide the error, so check the programs that send them. CONFIG RESETSTAT on this node clears the counts";
         Some(Finding::new(REFUSED_COMMANDS, what, advice))
+    }
+
+    fn crossings(&self) -> Option<Finding> {
+        let Crossing { command, names, count, .. } = self.telemetry.crossings.latest()?;
+        let topology = self.cluster.topology();
+        let remedy = if topology.settings().redirects() != Redirects::Forward {
+            "give the keys the same hash tag, as in {order}:new and {order}:done, which `cluster-redirects` requires"
+        } else if topology.slot_owners().count() > 1 {
+            "run `rivermark cluster reshard 1`, which most job queues need, or give the keys the same hash tag, as in {order}:new and {order}:done"
+        } else {
+            return None;
+        };
+        let keys = match names {
+            Some([one, other]) => format!("the keys \"{}\" and \"{}\"", Text::of(one), Text::of(other)),
+            None => "keys of several shards".to_owned(),
+        };
+        let what = format!(
+            "clients get CROSSSLOT ({} so far), most recently for {} with {keys}",
+            human::count(count),
+            command.to_uppercase()
+        );
+        let advice = format!(
+            "{remedy}. A library may hide the error. The hint ends ten minutes after the last one, or with CONFIG RESETSTAT on node {}",
+            self.cluster.id()
+        );
+        Some(Finding::new(CROSSSLOT_HINT, what, advice))
     }
 
     fn refused_scripts(&self) -> Option<Finding> {

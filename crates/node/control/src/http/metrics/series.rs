@@ -290,8 +290,26 @@ pub const SERIES: &[Series] = &[
         "rivermark_group_oldest_pending_timestamp_seconds",
         "When the group's longest idle pending entry was last delivered; 0 if there is none.",
     ),
+    gauge("rivermark_list_items", "Items in all lists of the shard."),
+    counter("rivermark_list_items_added_total", "Items that were pushed to or inserted into lists."),
+    counter("rivermark_list_items_removed_total", "Items that were popped, removed or trimmed from lists."),
+    gauge("rivermark_queues", "Lists that clients pop from or wait for, or that are long."),
+    gauge("rivermark_queued_items", "Items in those lists."),
+    gauge("rivermark_queue_waiters", "Clients that are blocked in a pop, once for each of their lists."),
+    gauge(
+        "rivermark_oldest_queue_stall_timestamp_seconds",
+        "Since when a list that was popped before has grown without a removal; 0 if there is none.",
+    ),
+    gauge("rivermark_queue_length", "Items in the list."),
+    gauge("rivermark_queue_added_per_second", "Items added to the list, over the last minute."),
+    gauge("rivermark_queue_removed_per_second", "Items removed from the list, over the last minute."),
+    gauge("rivermark_queue_waiting_clients", "Clients that are blocked in a pop on the list."),
+    gauge(
+        "rivermark_queue_stall_timestamp_seconds",
+        "Since when the list has grown without a removal, if it was popped before; otherwise 0.",
+    ),
     gauge(
         "rivermark_metrics_rows_left_out",
-        "Streams and groups that match metrics-streams, but exceed the limits.",
+        "Streams, groups and lists that match metrics-streams, but exceed the limits.",
     ),
 ];

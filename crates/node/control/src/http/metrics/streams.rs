@@ -53,13 +53,14 @@ pub async fn dead_letters(
     rows.into_iter().filter_map(complete).collect()
 }
 
+/// Returns what is left of `metrics-rows-max`.
 pub fn add(
     tables: &BTreeMap<ShardId, Arc<Table>>,
     led: &BTreeSet<ShardId>,
     letters: &DeadLetterCounts,
     config: &Config,
     out: &mut Exposition,
-) {
+) -> Rows {
     let patterns: Vec<&[u8]> = config.metrics_streams.0.iter().map(String::as_bytes).collect();
     let mut rows = Rows { remaining: config.metrics_rows_max, left_out: 0 };
     let stored = |row: &GroupRow| letters.get(&(row.db, row.stream.clone(), row.group.clone())).copied();
@@ -87,18 +88,18 @@ pub fn add(
             }
         }
     }
-    out.add("rivermark_metrics_rows_left_out", &[], rows.left_out);
+    rows
 }
 
-struct Rows {
+pub struct Rows {
     remaining: usize,
-    left_out: usize,
+    pub left_out: usize,
 }
 
 impl Rows {
     /// Rows of shards that this node follows count against the limit too. Otherwise the selection would change with
     /// every election.
-    fn admit(&mut self, name_bytes: usize, is_led: bool) -> bool {
+    pub fn admit(&mut self, name_bytes: usize, is_led: bool) -> bool {
         let fits = self.remaining > 0 && name_bytes <= NAME_BYTES_MAX;
         self.remaining -= usize::from(fits);
         self.left_out += usize::from(is_led && !fits);
@@ -198,7 +199,7 @@ fn group(row: &GroupRow, letters: Option<DeadLetterCount>, out: &mut Exposition)
 }
 
 /// A label must be UTF-8, and two names must never share one. So a name that only looks escaped is escaped too.
-fn label(name: &[u8]) -> String {
+pub fn label(name: &[u8]) -> String {
     let text = printable(name);
     if text.as_bytes() == name && !text.contains("\\x") {
         return text;

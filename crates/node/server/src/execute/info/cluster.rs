@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use rivermark_commands::outcome::DatabaseCount;
 use rivermark_commands::{Outcome, Query};
+use rivermark_config::RedisMode;
 use rivermark_protocol::RedisVersion;
 use rivermark_types::ShardId;
 
@@ -29,8 +30,8 @@ pub(super) fn replication(lifetime: &ShutdownSignals, cluster: &ClusterHandle) -
 
 /// The cluster's health at the last check, which was at most a few seconds ago. INFO must not wait for unresponsive
 /// nodes.
-pub(super) fn health(summary: Option<HealthSummary>) -> Lines {
-    let mut section = lines([("cluster_enabled", "1".to_owned())]);
+pub(super) fn health(mode: RedisMode, summary: Option<HealthSummary>) -> Lines {
+    let mut section = lines([("cluster_enabled", u8::from(mode == RedisMode::Cluster).to_string())]);
     let Some(HealthSummary { name, lasts, findings }) = summary else { return section };
     section.extend(lines([
         ("cluster_health", name.to_owned()),

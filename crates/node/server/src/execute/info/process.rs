@@ -25,7 +25,7 @@ pub(super) fn server(config: &Config, lifetime: &ShutdownSignals, cluster: &Clus
         ("redis_git_sha1", "00000000".to_owned()),
         ("redis_git_dirty", "0".to_owned()),
         ("redis_build_id", "0".to_owned()),
-        ("redis_mode", "cluster".to_owned()),
+        ("redis_mode", config.redis_mode.name().to_owned()),
         ("rivermark_version", VERSION.to_owned()),
         ("rivermark_cluster_version", cluster.topology().version().to_string()),
         ("os", std::env::consts::OS.to_owned()),

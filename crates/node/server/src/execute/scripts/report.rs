@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rivermark_commands::Outcome;
 use rivermark_commands::script::{Publish, ScriptReport, TracedCall};
+use rivermark_commands::{Outcome, Rejection};
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::{resolve, table};
 
@@ -23,10 +23,18 @@ pub fn take<'a>(
 ) -> Vec<Publish> {
     let mut messages = Vec::new();
     for outcome in outcomes {
-        if let Outcome::Script(script) = outcome {
-            let report = std::mem::take(&mut script.report);
-            record(node, client, &report);
-            messages.extend(report.messages);
+        let crossings = &node.telemetry.crossings;
+        match outcome {
+            Outcome::Script(script) => {
+                let report = std::mem::take(&mut script.report);
+                record(node, client, &report);
+                messages.extend(report.messages);
+            }
+            Outcome::Rejected(Rejection::ScriptUsesOtherShard(keys)) => {
+                crossings.record("eval", Some([keys.0.name(), keys.1.name()]));
+            }
+            Outcome::Rejected(Rejection::ScriptCrossesShards { .. }) => crossings.record("eval", None),
+            _ => {}
         }
     }
     messages

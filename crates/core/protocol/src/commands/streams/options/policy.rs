@@ -67,13 +67,13 @@ pub(crate) fn take_of_stream(
     change: &mut StreamPolicyChange,
 ) -> Result<bool, ReplyError> {
     let age = |option, value: Bytes| time(option, &value, 0..=RETAIN_AGE_S_MAX, SECONDS);
-    let is = |wanted| move |option, value: Bytes| number(option, &value, 0..=1).map(|given| given == wanted);
+    let is = |wanted| move |option, value: Bytes| switch(option, &value).map(|given| given == wanted);
     Ok(take(arguments, "RETAIN-AGE", &mut change.retain_age_s, age)?
         || take(arguments, "RETAIN-BYTES", &mut change.retain_bytes, bytes)?
-        || take(arguments, "RETAIN-ACKED", &mut change.removes_acked, is(0))?
+        || take(arguments, "RETAIN-ACKED", &mut change.removes_acked, is(false))?
         || take(arguments, "DELAY-FIELD", &mut change.delay_field, optional_name)?
-        || take(arguments, "GAP-ERROR", &mut change.gap_error, is(1))?
-        || take(arguments, "FULL-ERROR", &mut change.full_error, is(1))?)
+        || take(arguments, "GAP-ERROR", &mut change.gap_error, is(true))?
+        || take(arguments, "FULL-ERROR", &mut change.full_error, is(true))?)
 }
 
 /// The index of the stream that a request names as DEADLETTER. Its options are pairs from the index `first` on.
@@ -92,6 +92,17 @@ pub(crate) fn number(option: &str, text: &[u8], range: RangeInclusive<u64>) -> R
         .ok()
         .filter(|value| range.contains(value))
         .ok_or_else(|| out_of_range(option, &range, ""))
+}
+
+fn switch(option: &str, text: &[u8]) -> Result<bool, ReplyError> {
+    if text.eq_ignore_ascii_case(b"yes") {
+        return Ok(true);
+    }
+    if text.eq_ignore_ascii_case(b"no") {
+        return Ok(false);
+    }
+    parse_integer(text).ok_or_else(|| not_an_integer(option, "0, 1, yes or no".to_owned()))?;
+    Ok(number(option, text, 0..=1)? == 1)
 }
 
 pub(crate) fn name(option: &'static str, value: Bytes) -> Result<Bytes, ReplyError> {

@@ -8,7 +8,9 @@ use rivermark_commands::Outcome;
 use rivermark_console::backend::User;
 use rivermark_inspect::clients::{ClientListing, ClientsRequest, NodeGap};
 use rivermark_inspect::policy::DefaultPolicies;
-use rivermark_inspect::question::{AnyQuestion, DeadLettersInStream, PendingIdsRequest, PolicyRequest};
+use rivermark_inspect::question::{
+    AnyQuestion, DeadLettersInStream, PendingIdsRequest, PolicyRequest, ScriptRequest,
+};
 use rivermark_inspect::{Failure, Id, Text, UserRow};
 use rivermark_protocol::{Parsed, ReplyError};
 
@@ -28,6 +30,8 @@ pub(super) async fn answer(user: &ConsoleUser, question: AnyQuestion<'_>) -> Res
         AnyQuestion::Removal(request, answer) => *answer = Some(query.removal(request).await?),
         AnyQuestion::Keys(request, answer) => *answer = Some(query.keys(request).await?),
         AnyQuestion::Value(request, answer) => *answer = Some(query.value(request).await?),
+        AnyQuestion::Queues(request, answer) => *answer = Some(query.queues(request).await),
+        AnyQuestion::Script(request, answer) => *answer = Some(script(user, request).await?),
         AnyQuestion::DryRun(request, answer) => *answer = Some(query.dry_run(request).await?),
         AnyQuestion::Trial(request, answer) => *answer = Some(query.trial(request).await?),
         AnyQuestion::Policy(PolicyRequest { target, groups_max }, answer) => {
@@ -80,6 +84,20 @@ async fn pending_ids(
         Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
         _ => Err(Failure::Invalid("XPENDING needs a range to list ids".to_owned())),
     }
+}
+
+async fn script(user: &ConsoleUser, ScriptRequest { sha1 }: ScriptRequest) -> Result<Text, Failure> {
+    if let Some(command) = ScriptRequest::COMMANDS.iter().find(|command| !user.may(command, 0, b"")) {
+        return Err(Failure::may_not_run(command));
+    }
+    let found = user.node.data_path.scripts.find(&sha1.0.to_ascii_lowercase().into()).await;
+    let script = found.map_err(|error| Failure::Unavailable(error.to_string()))?;
+    let missing = || {
+        Failure::Missing(format!(
+            "the cache has no script `{sha1}`: it was flushed, or newer ones have displaced it"
+        ))
+    };
+    Ok(Text(script.ok_or_else(missing)?.source))
 }
 
 fn users(user: &ConsoleUser) -> Result<Vec<UserRow>, Failure> {
