@@ -53,11 +53,13 @@ fn values_are_copied_only_on_request_and_with_their_deadlines() {
     old.run("XADD s 1-0 f v; EXPIRE text 900; EXPIRE hash 900; EXPIRE large-set 900; SET cache:1 x");
     old.run("SELECT 3; SET three 3; SELECT 0; SAVE");
     old.connection.command(&["SET", "empty", ""]).expect("a reply");
-    let file =
-        format!("{} --to 127.0.0.1:{} --values", server.directory().join("dump.rdb").display(), new.port);
-    Import::start(&file, &[])
-        .exits_with(0, &["11 values. Values in RDB files stay behind", "Equal: 1 stream"]);
-    import(&old, &new, "").exits_with(0, &["12 values. To copy values, add --values"]);
+    let file = format!("{} --to 127.0.0.1:{}", server.directory().join("dump.rdb").display(), new.port);
+    Import::start(&file, &[]).exits_with(0, &["11 values. To copy values, add --values", "Equal: 1 stream"]);
+    let printed = import(&old, &new, "--follow --finish-when-idle 1s")
+        .exits_with(0, &["12 values. To copy values, add --values"]);
+    let (_, warning) = printed.split_once("Equal: 1 stream").expect("a verdict");
+    assert!(warning.contains(r#"were not copied: "large-list", "large-zset", "list""#), "{printed}");
+    assert!(warning.contains("--values") && !warning.contains("Start producers"), "{printed}");
     import(&old, &new, "--values --dry-run").exits_with(0, &["Would copy 1 stream", "12 values"]);
     import(&old, &new, "--values --check").exits_with(1, &["Not equal: 0 of 1 stream, 12 of 12 values"]);
     assert_eq!(new.number("DBSIZE"), 1);
@@ -128,7 +130,7 @@ fn foreign_values_are_overwritten_only_on_request_and_not_after_the_switch() {
     import(&old, &new, "--values --dry-run --replace").exits_with(1, &["Would replace 2 values"]);
     import(&old, &new, "--values").exits_with(1, &[&named[..], &["3 of 9 values"]].concat());
     assert!(are_copied(&mut old, &mut new, LARGE) && new.text("GET text") == "mine");
-    import(&old, &new, "--values --replace").exits_with(1, &["1 of 9 values"]);
+    import(&old, &new, "--values --replace").exits_with(1, &["1 of 9 values", "or were only there: 2."]);
     assert!(are_copied(&mut old, &mut new, "text hash") && new.text("GET list") == "mine");
 
     new.run("XADD s 2-0 f v; SET text newer; SREM large-set m1");
@@ -136,6 +138,133 @@ fn foreign_values_are_overwritten_only_on_request_and_not_after_the_switch() {
     assert_eq!((new.text("GET text"), new.number("SCARD large-set")), ("newer".to_owned(), 1499));
     import(&new, &old, "--values --replace --exclude list").exits_with(0, &["8 values"]);
     assert!(are_copied(&mut old, &mut new, &format!("text hash set zset {LARGE}")));
+}
+
+#[test]
+fn values_that_only_the_target_has_are_saved_and_deleted_on_request() {
+    let (mut old, mut new, (server, _cluster)) = both_sides();
+    old.run("RPUSH q:jobs a b; ZADD q:later 1 c; HSET q:job f v; SET q:count 1");
+    import(&old, &new, "--values").exits_with(0, &["4 values"]);
+    old.run("DEL q:jobs q:later q:job");
+    new.run("RPUSH other a");
+    let options = "--values --match q:* --follow --finish-when-idle 1s";
+    let printed =
+        import(&old, &new, options).exits_with(0, &[r#"only at the target: "q:jobs", "q:later""#, "--prune"]);
+    assert!(!printed.contains("Start producers"), "{printed}");
+    import(&old, &new, "--values --match q:* --prune --dry-run")
+        .exits_with(0, &["Would save and delete at the target", r#""q:job""#, r#""q:later""#]);
+    assert_eq!(new.number("DBSIZE"), 5);
+
+    let saved = server.directory().join("saved.jsonl");
+    import(&old, &new, &format!("{options} --prune --save {}", saved.display()))
+        .exits_with(0, &["Deleted 3 values that only the target had", "Start producers"]);
+    assert_eq!([new.number("DBSIZE"), new.number("EXISTS other q:count")], [2, 2]);
+    let saved = std::fs::read_to_string(saved).expect("the file was written");
+    assert!(["q:jobs", "q:later", r#""q:job""#].iter().all(|key| saved.contains(key)), "{saved}");
+}
+
+#[test]
+fn an_empty_queue_may_be_selected_but_a_mistyped_pattern_or_source_is_noticed() {
+    let (mut old, mut new, _servers) = both_sides();
+    new.run("SET kept 1");
+    import(&old, &new, "--values --prune").exits_with(2, &["the source has no keys"]);
+    old.run("RPUSH mail a; XADD kept 1-0 f v");
+    let options = "--values --prune --follow --finish-when-idle 1s";
+    import(&old, &new, &format!("{options} --match mail --match empty")).exits_with(0, &["Start producers"]);
+    old.run("ZADD later 1 a");
+    let printed = import(&old, &new, &format!("{options} --match mail --match ltaer")).exits_with(
+        0,
+        &[r#"a --match selects no key, and these lists and sorted sets are not selected: "later""#],
+    );
+    assert!(!printed.contains("Start producers"), "{printed}");
+    import(&old, &new, options).exits_with(1, &[r#"Left alone: "kept""#]);
+    assert_eq!(new.text("GET kept"), "1");
+}
+
+#[test]
+fn a_queue_whose_workers_keep_up_is_not_taken_for_idle() {
+    let (mut old, new, _servers) = both_sides();
+    old.run("SET result 1");
+    let mut all = import(&old, &new, "--values --follow --finish-when-idle 1s");
+    let some = import(&old, &new, "--values --follow --finish-when-idle 1s --match result");
+    wait_until("both have noticed", || {
+        old.run("MULTI; RPUSH jobs a; LPOP jobs; EXEC");
+        all.printed().contains("clients push to lists") && some.printed().contains("clients still push")
+    });
+    assert!(!some.exits_with(0, &["Equal"]).contains("Start producers"));
+    all.prints("Start producers");
+}
+
+#[test]
+fn nothing_is_pruned_while_programs_use_the_target() {
+    let (mut old, mut new, (server, _cluster)) = both_sides();
+    old.run("SET count 1");
+    new.run("RPUSH jobs a");
+    let options = format!("--values --prune --save {}", server.directory().join("saved.jsonl").display());
+    let mut running = import(&old, &new, &options);
+    assert_eq!(running.finish(|| new.run("RPUSH jobs b")), 2);
+    running.prints(r#"another client has written "jobs""#);
+
+    let mut worker = Client::open(new.port);
+    let waiting = std::thread::spawn(move || worker.send("BLPOP wake 0"));
+    wait_until("the worker waits", || new.text("INFO clients").contains("blocked_clients:1"));
+    import(&old, &new, &options).exits_with(2, &["clients are waiting there for jobs"]);
+    new.run("RPUSH wake a");
+    waiting.join().expect("it is woken");
+    assert_eq!([new.number("EXISTS jobs"), new.number("EXISTS count")], [1, 0]);
+}
+
+fn values_come_from_a_file_and_from_dumps(flavor: Flavor) {
+    let server = RedisServer::start_flavor(flavor, &[]);
+    let cluster = Cluster::start(1, 2);
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
+    old.run(SMALL);
+    fill(&mut old, 0..2500);
+    let long = "ab".repeat(5000);
+    old.run(&format!(
+        "SET compressed {long}; SET number -70000; SADD numbers 1 -300 5000000000; EXPIRE hash 900"
+    ));
+    old.run(&format!("CONFIG SET list-compress-depth 1; RPUSH deep {long} 7 {long} {long} -9 {long}"));
+    let library = "#!lua name=own\nredis.register_function('greet', function() return 'hello' end)";
+    old.connection.command(&["FUNCTION", "LOAD", library]).expect("a reply");
+    old.run("SAVE");
+    let keys = format!("text hash set zset list compressed number numbers deep {LARGE}");
+
+    let file =
+        format!("{} --to 127.0.0.1:{} --values", server.directory().join("dump.rdb").display(), new.port);
+    Import::start(&format!("{file} --dry-run"), &[]).exits_with(0, &["13 values"]);
+    Import::start(&file, &[]).exits_with(0, &["Equal", "13 values"]);
+    assert!(are_copied(&mut old, &mut new, &keys));
+    assert!((700..=901).contains(&new.number("TTL hash")));
+    assert_eq!(new.text("FCALL greet 0"), "hello");
+
+    new.run("FLUSHALL");
+    for key in keys.split(' ') {
+        let Reply::Bulk(dump) = old.send(&format!("DUMP {key}")) else { panic!("no dump of {key}") };
+        let mut restore = |dump: Vec<u8>| {
+            let command = vec![b"RESTORE".to_vec(), key.into(), b"0".to_vec(), dump];
+            new.connection.pipeline(&[command]).expect("a reply").remove(0)
+        };
+        assert!(restore(dump[1..].to_vec()).is_error(), "{key}");
+        assert!(!restore(dump.to_vec()).is_error(), "{key}");
+    }
+    assert!(are_copied(&mut old, &mut new, &keys));
+}
+
+#[test]
+fn values_come_from_a_file_and_from_dumps_of_the_distributions_redis() {
+    values_come_from_a_file_and_from_dumps(Flavor::Distribution);
+}
+
+#[test]
+fn values_come_from_a_file_and_from_dumps_of_the_newest_redis() {
+    values_come_from_a_file_and_from_dumps(Flavor::Newest);
+}
+
+#[test]
+fn values_come_from_a_file_and_from_dumps_of_valkey() {
+    values_come_from_a_file_and_from_dumps(Flavor::Valkey);
 }
 
 #[test]

@@ -9,10 +9,10 @@ pub enum Error {
     /// The payload holds another type than a stream. Contains the type's name, with an article.
     #[error("the payload holds {0}, not a stream")]
     OtherType(&'static str),
-    /// The footer is valid, but the value before it is not a stream in a known encoding.
-    #[error("the stream in the payload is malformed: {0}")]
+    /// The footer is valid, but what precedes it is in no known encoding.
+    #[error("the payload is malformed: {0}")]
     Malformed(&'static str),
-    /// The stream is larger than the caller allows.
-    #[error("the payload's stream is too large")]
+    /// The stream or the value is larger than the caller allows.
+    #[error("the payload is too large")]
     TooLarge,
 }

@@ -1,6 +1,6 @@
 //! An RDB file: a header, the keys with opcodes between them, and a checksum.
 //!
-//! A file may be larger than memory. So [`scan`] only verifies the entries of a stream, and records their locations.
+//! A file may be larger than memory. So [`scan`] only verifies values and the entries of streams, and records their locations.
 
 use std::io::{self, BufRead};
 
@@ -11,8 +11,9 @@ use crate::file_reader::{FileReader, STRING_BYTES_MAX};
 use crate::footer::{Encoding, VALKEY_VERSION_MIN, encoding};
 use crate::node::LiveEntry;
 use crate::reader::{Reader, SliceReader, UNEXPECTED_END};
-use crate::skip::{Part, Templates, layout, skip};
+use crate::skip::{Part, layout, skip};
 use crate::stream::{Stream, read_after_nodes, read_node};
+use crate::value::{Format, Kind, Member, Parts, Templates, read_names};
 
 /// Earlier files end without a checksum.
 const CHECKSUM_VERSION_MIN: u16 = 5;
@@ -54,13 +55,15 @@ pub enum FileError {
 }
 
 /// A file's metadata.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileInfo {
     /// When it was saved.
     pub saved: Option<UnixMillis>,
     /// Whether a cluster node saved it. Redis before 7.4 does not record that.
     pub is_from_cluster: bool,
-    pub has_functions: bool,
+    /// The source of each library of functions.
+    pub libraries: Vec<Vec<u8>>,
+    templates: Templates,
 }
 
 /// A key of a file.
@@ -79,8 +82,52 @@ pub struct Record {
 pub enum Value {
     /// Nodes without a live entry are left out.
     Stream(Stream<'static, NodeLocation>),
+    /// A string, a list, a set, a sorted set or a hash.
+    Plain(ValueLocation),
     /// The name of the type.
     Other(&'static str),
+}
+
+/// The position of a value in its file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ValueLocation {
+    pub format: Format,
+    /// The offset of its first byte.
+    pub offset: u64,
+    /// How many bytes it takes in the file.
+    pub bytes: u64,
+    /// Whether it is a hash with fields that expire.
+    pub has_field_deadlines: bool,
+}
+
+/// Reads the members of a value that [`scan`] has found, a few at a time.
+pub struct ValueReader<'a, R> {
+    reader: FileReader<R>,
+    parts: Parts,
+    templates: &'a Templates,
+}
+
+impl<'a, R: BufRead> ValueReader<'a, R> {
+    /// `input` begins at the location.
+    ///
+    /// # Errors
+    /// These are not the bytes that [`scan`] has read.
+    pub fn new(input: R, location: &ValueLocation, info: &'a FileInfo) -> Result<Self, Error> {
+        let mut reader = FileReader::new(input, location.bytes);
+        let parts = Parts::begin(&mut reader, location.format, &info.templates)?;
+        Ok(Self { reader, parts, templates: &info.templates })
+    }
+
+    /// Passes the next members to `visit`. Returns false at the end.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn read(&mut self, mut visit: impl FnMut(Member<'_>)) -> Result<bool, Error> {
+        self.parts.read(&mut self.reader, self.templates, &mut |member| {
+            visit(member);
+            Ok(())
+        })
+    }
 }
 
 /// The position of a stream node in its file, and a summary of its entries.
@@ -119,7 +166,6 @@ pub fn scan(input: impl BufRead, length: u64, mut visit: impl FnMut(Record)) -> 
         reader: FileReader::new(input, length),
         version: 0,
         info: FileInfo::default(),
-        templates: Templates::new(),
         database: 0,
         deadline: None,
     };
@@ -150,7 +196,6 @@ struct Scanner<R> {
     reader: FileReader<R>,
     version: u16,
     info: FileInfo,
-    templates: Templates,
     database: u64,
     /// The expiry time of the next key.
     deadline: Option<UnixMillis>,
@@ -158,7 +203,7 @@ struct Scanner<R> {
 
 impl<R: BufRead> Scanner<R> {
     fn run(&mut self, visit: &mut impl FnMut(Record)) -> Result<(), ScanError> {
-        use Part::{Bytes, Each, Length, ModuleData, String};
+        use Part::{Bytes, Each, Length, ModuleData};
         self.version =
             self.reader.array().ok().and_then(version).ok_or(ScanError::Refused(FileError::NotRdb))?;
         let is_valkey = self.version >= VALKEY_VERSION_MIN;
@@ -177,10 +222,7 @@ impl<R: BufRead> Scanner<R> {
                 [249] => self.skip(&[Bytes(1)])?,
                 [248] => self.skip(&[Length])?,
                 [247] => self.skip(&[Length, ModuleData])?,
-                [245] => {
-                    self.info.has_functions = true;
-                    self.skip(&[String])?;
-                }
+                [245] => self.info.libraries.push(self.reader.string()?.into_owned()),
                 [244] => {
                     self.info.is_from_cluster = true;
                     self.skip(&[Length, Length, Length])?;
@@ -189,11 +231,7 @@ impl<R: BufRead> Scanner<R> {
                 [243] => self.skip(&[Each(&[Bytes(4), ModuleData])])?,
                 [242] if !is_valkey => {
                     let id = self.reader.length()?;
-                    let fields = self.reader.length()?;
-                    for _ in 0..fields {
-                        self.reader.skip_string()?;
-                    }
-                    self.templates.insert(id, fields);
+                    self.info.templates.insert(id, read_names(&mut self.reader)?);
                 }
                 [kind] => visit(self.record(kind)?),
             }
@@ -201,7 +239,7 @@ impl<R: BufRead> Scanner<R> {
     }
 
     fn skip(&mut self, parts: &[Part]) -> Result<(), Error> {
-        skip(&mut self.reader, parts, &self.templates)
+        skip(&mut self.reader, parts)
     }
 
     fn auxiliary_field(&mut self) -> Result<(), ScanError> {
@@ -225,6 +263,9 @@ impl<R: BufRead> Scanner<R> {
         let offset = self.reader.offset() - 1;
         let (key, value) =
             match (layout(kind, self.version >= VALKEY_VERSION_MIN), encoding(kind, self.version)) {
+                _ if let Some(format) = Format::of(kind, self.version) => {
+                    (self.reader.string()?, Value::Plain(self.value(format)?))
+                }
                 (Some((name, parts)), _) => {
                     (self.reader.string()?, self.skip(parts).map(|()| Value::Other(name))?)
                 }
@@ -232,6 +273,23 @@ impl<R: BufRead> Scanner<R> {
                 (None, Err(_)) => return Err(ScanError::Refused(FileError::UnknownType { offset, kind })),
             };
         Ok(Record { database: self.database, key: key.into_owned(), deadline: self.deadline.take(), value })
+    }
+
+    fn value(&mut self, format: Format) -> Result<ValueLocation, Error> {
+        let offset = self.reader.offset();
+        let mut has_field_deadlines = false;
+        if format.kind == Kind::String {
+            // It may have 512 MiB.
+            self.reader.skip_string()?;
+        } else {
+            let mut visit = |member: Member<'_>| {
+                has_field_deadlines |= member.deadline.is_some();
+                Ok(())
+            };
+            let mut parts = Parts::begin(&mut self.reader, format, &self.info.templates)?;
+            while parts.read(&mut self.reader, &self.info.templates, &mut visit)? {}
+        }
+        Ok(ValueLocation { format, offset, bytes: self.reader.offset() - offset, has_field_deadlines })
     }
 
     fn stream(&mut self, encoding: Encoding) -> Result<Stream<'static, NodeLocation>, Error> {

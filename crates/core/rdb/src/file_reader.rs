@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::footer::CHECKSUM;
 use crate::reader::{Prefix, Reader, UNEXPECTED_END};
 
-/// The maximum size of a stream node in Redis. No other string that is read, rather than skipped, can be longer.
+/// The maximum size of a stream node in Redis. No other string that is read can be longer.
 pub(crate) const STRING_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
 pub(crate) struct FileReader<R> {

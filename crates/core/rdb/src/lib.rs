@@ -1,5 +1,5 @@
-//! Reads streams from Redis's DUMP payloads and from RDB files. Start reading at [`read`] for payloads and [`scan`] for
-//! files.
+//! Reads streams and values from Redis's DUMP payloads and from RDB files. Start reading at [`read`] and [`ValuePayload`] for
+//! payloads, and at [`scan`] for files.
 //!
 //! A payload is a type byte, the value as in an RDB file, and a footer with the RDB version and a checksum. [`read`]
 //! verifies the footer and reads the stream; entries stay packed until [`Node::entries`] iterates over them.
@@ -17,17 +17,20 @@ mod idempotence;
 mod libraries;
 mod listpack;
 mod node;
+mod packing;
 mod reader;
 mod skip;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod value;
 
 pub use error::Error;
-pub use file::{FileError, FileInfo, NodeLocation, Record, Value, scan};
+pub use file::{FileError, FileInfo, NodeLocation, Record, Value, ValueLocation, ValueReader, scan};
 pub use group::{Consumer, EntriesRead, Group, Pending, Released};
 pub use idempotence::{Idempotence, Producer};
 pub use libraries::{read_libraries, write_libraries};
 pub use listpack::Element;
 pub use node::{Entry, EntryStrings, LiveEntry, Node, NodeEntries};
 pub use stream::{Stream, read};
+pub use value::{Format, Kind, Member, ValuePayload};

@@ -1,4 +1,4 @@
-//! Listpacks, in which Redis packs the entries of a stream node.
+//! Listpacks, in which Redis packs the entries of a stream node, and small collections.
 //!
 //! A listpack is a six-byte header, the elements and a terminator. Each element is followed by its length, for reading
 //! backwards.
@@ -77,7 +77,7 @@ fn take_element<'a>(rest: &mut &'a [u8]) -> Result<Element<'a>, Error> {
     split_element(rest).ok_or(Error::Malformed("a listpack element"))
 }
 
-fn split_element<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
+pub(crate) fn split_element<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
     let before = rest.len();
     let first = *rest.split_off_first()?;
     let element = match first {

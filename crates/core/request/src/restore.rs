@@ -1,4 +1,4 @@
-//! RESTORE of a stream that Redis dumped.
+//! RESTORE of a key that Redis dumped.
 //!
 //! The payload is converted before it enters the log. If the replicas converted it, two builds might read the
 //! same payload differently, and the replicas would diverge.
@@ -11,7 +11,7 @@ use rivermark_protocol::{ReplyError, Request};
 use rivermark_stream::{RdbError, convert_dump, dead_letters_in_dump};
 
 /// # Errors
-/// The payload holds no stream, a stream that cannot be restored, or a policy whose dead-letter stream the user may not write.
+/// The payload holds a key that cannot be restored, or a policy whose dead-letter stream the user may not write.
 pub(crate) fn convert_payload(
     restore: &mut Restore,
     permissions: Option<&Permissions>,

@@ -24,10 +24,12 @@ Examples:
   rivermark import rediss://reader@old:6380 --follow
   # Copy the locks and results beside the streams too:
   rivermark import redis://old:6379 --values --exclude 'cache:*'
+  # Move a job queue:
+  rivermark import redis://old:6379 --follow --values --replace --prune --match 'rq:*'
   # Copy database 20 into database 2:
   rivermark import redis://old:6379/20 --to new:6379/2
-  # Copy the streams of an RDB file:
-  rivermark import dump.rdb
+  # Copy an RDB file:
+  rivermark import dump.rdb --values
   # Keep a standby in a second site:
   rivermark import redis://east:6379 --to west:6379 --standby
   # After `rivermark promote` there, make the old site a standby:
@@ -60,7 +62,7 @@ pub struct ImportArguments {
     /// Skip streams that match this pattern; can be repeated
     #[arg(long, value_name = "PATTERN")]
     pub(crate) exclude: Vec<String>,
-    /// Also copy strings, hashes, sets, sorted sets and lists, except from an RDB file. --match and --exclude apply to them
+    /// Also copy strings, hashes, sets, sorted sets and lists. --match and --exclude apply to them
     #[arg(long)]
     pub(crate) values: bool,
     /// Databases to copy, such as 0-3,7 [default: the one in the URL, or all]
@@ -84,7 +86,11 @@ pub struct ImportArguments {
     /// Delete and recopy streams at the target that cannot be resumed, and values that differ. Streams that are ahead of the source are kept
     #[arg(long)]
     pub(crate) replace: bool,
-    /// New file for the entries that --replace or --resync delete at the target [default: rivermark-saved-TIME.jsonl]
+    /// Delete the selected values that only the target has, such as the copy of a queue that is empty by now. They are saved first.
+    /// It is refused if programs appear to be using the target
+    #[arg(long, requires = "values", conflicts_with_all = ["check", "standby"])]
+    pub(crate) prune: bool,
+    /// New file for what --replace, --prune or --resync delete at the target [default: rivermark-saved-TIME.jsonl]
     #[arg(long, value_name = "FILE")]
     pub(crate) save: Option<PathBuf>,
     /// Write nothing: count the streams, and list what would not be copied
@@ -94,7 +100,7 @@ pub struct ImportArguments {
     #[arg(long, value_name = "DEPTH", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "full", conflicts_with_all = ["follow", "replace"])]
     pub(crate) check: Option<Depth>,
-    /// How to compare both sides at the end. A sample shortens the pause at the switch, but can miss a changed entry
+    /// How to compare both sides at the end. A sample shortens the pause at the switch, but can miss a change at the target
     #[arg(long, value_name = "DEPTH", default_value = "full", conflicts_with_all = ["check", "dry_run"])]
     pub(crate) final_check: Depth,
     /// How long to keep retrying when a server is unavailable
@@ -146,9 +152,9 @@ pub struct ImportArguments {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Depth {
-    /// Counters, groups, pending entries, and 100 entries of each stream
+    /// Counters, groups, pending entries, 100 entries of each stream, and 1,000 values
     Sample,
-    /// Every entry as well
+    /// Every entry and every value
     #[default]
     Full,
 }
@@ -171,16 +177,17 @@ impl ImportArguments {
         (self.patterns.is_empty() || self.patterns.iter().any(matches)) && !self.exclude.iter().any(matches)
     }
 
+    /// Whether a pattern of --match or --exclude fits the name.
+    pub(crate) fn mentions(&self, name: &[u8]) -> bool {
+        self.patterns.iter().chain(&self.exclude).any(|pattern| glob_matches(pattern.as_bytes(), name))
+    }
+
     /// A mistyped pattern would silently skip its streams, and the rest would be reported as equal.
-    pub(crate) fn ensure_patterns_match(
-        &self,
-        streams: &BTreeSet<Key>,
-        values: &BTreeSet<Key>,
-    ) -> anyhow::Result<()> {
+    pub(crate) fn ensure_patterns_match(&self, keys: &[&BTreeSet<Key>]) -> anyhow::Result<()> {
         let nor_value = if self.values || self.standby { " or value" } else { "" };
         for pattern in &self.patterns {
             ensure!(
-                streams.iter().chain(values).any(|key| glob_matches(pattern.as_bytes(), &key.name.0)),
+                keys.iter().copied().flatten().any(|key| glob_matches(pattern.as_bytes(), &key.name.0)),
                 "--match {pattern:?} selects no stream{nor_value} at the source. It must match the whole name, as in 'orders:*'. \
                  Check --db, --exclude and --values too"
             );

@@ -25,12 +25,51 @@ const STREAMS: Option<&str> = Some("stream");
 /// Lists the source's streams and its other keys.
 pub(crate) async fn inventory(job: &Job<'_>) -> anyhow::Result<Inventory> {
     job.progress.status("Looking for streams");
-    let found = match &job.source {
+    let mut found = match &job.source {
         Source::Live(live) => job.with_retries(async || take_inventory(job, live).await).await?,
         Source::Dump(dump) => dump.inventory.clone(),
     };
-    job.arguments.ensure_patterns_match(&found.streams, &found.values)?;
+    let all_match = job.arguments.ensure_patterns_match(&[&found.streams, &found.values]);
+    match job.source.live().filter(|_| job.arguments.prune && !job.arguments.patterns.is_empty()) {
+        // The queue that a pattern names may be empty. If the pattern is mistyped instead, the report names the queue.
+        Some(live) => {
+            found.unselected_queues = job.with_retries(async || unselected_queues(job, live).await).await?;
+            found.has_idle_pattern = all_match.is_err();
+        }
+        None => all_match?,
+    }
     Ok(found)
+}
+
+/// The source's lists and sorted sets that no --match selects and no --exclude names; none where SCAN cannot filter by type.
+async fn unselected_queues(job: &Job<'_>, live: &Live) -> Result<BTreeSet<Key>> {
+    let mut found = BTreeSet::new();
+    for node_db in live.node_dbs().await?.iter().filter(|node_db| job.databases.selects(node_db.1)) {
+        for kind in Kind::OF_QUEUES {
+            let collect = async |keys: Vec<Key>| {
+                found.extend(keys.into_iter().filter(|key| !job.arguments.mentions(&key.name.0)));
+                Ok(())
+            };
+            if_supported(scan_matching(&live.server, node_db, Some(kind.name()), None, collect).await)?;
+        }
+    }
+    Ok(found)
+}
+
+/// How many pushes to any list the source has served, also in scripts, as far as INFO tells. Zero unless values are followed.
+pub(crate) async fn pushes(job: &Job<'_>) -> Result<u64> {
+    let Some(live) = job.source.live().filter(|_| job.arguments.follow && job.copies_values()) else {
+        return Ok(0);
+    };
+    let nodes: BTreeSet<_> =
+        live.node_dbs().await?.into_iter().map(|(node, _)| node).chain([live.server.seed()]).collect();
+    let mut pushes = 0;
+    for node in nodes {
+        let info = if_supported(live.server.info(&(node, 0), &["commandstats"]).await)?.unwrap_or_default();
+        let statistics = ["cmdstat_lpush", "cmdstat_rpush"].into_iter().filter_map(|field| info.get(field));
+        pushes += statistics.filter_map(|statistics| missing_commands::calls(statistics)).sum::<u64>();
+    }
+    Ok(pushes)
 }
 
 /// # Errors
@@ -99,12 +138,37 @@ pub(crate) async fn streams(job: &Job<'_>) -> Result<BTreeSet<Key>> {
 /// The source's selected keys that are not streams; none unless values are copied. That takes two scans, where one for each
 /// type of value would take five, and reading a key shows its type anyway.
 pub(crate) async fn values(job: &Job<'_>) -> Result<BTreeSet<Key>> {
-    let Some(live) = job.source.live().filter(|_| job.copies_values()) else { return Ok(BTreeSet::new()) };
+    let live = match &job.source {
+        _ if !job.copies_values() => return Ok(BTreeSet::new()),
+        Source::Live(live) => live,
+        Source::Dump(dump) => {
+            return Ok(dump
+                .inventory
+                .values
+                .iter()
+                .filter(|key| dump.value(key).is_some())
+                .cloned()
+                .collect());
+        }
+    };
     let mut keys = keys(job, live).await?;
     for stream in &streams(job).await? {
         keys.remove(stream);
     }
     Ok(keys)
+}
+
+/// The source's selected lists and sorted sets; `None` where SCAN cannot filter by type.
+pub(crate) async fn queues(job: &Job<'_>, live: &Live) -> Result<Option<BTreeSet<Key>>> {
+    let mut node_dbs = live.node_dbs().await?;
+    node_dbs.retain(|node_db| job.databases.selects(node_db.1));
+    let scans = Kind::OF_QUEUES.map(|kind| scan_keys(job, &live.server, &node_dbs, Some(kind.name())));
+    Ok(if_supported(try_join_all(scans).await)?.map(|found| found.into_iter().flatten().collect()))
+}
+
+pub(crate) async fn queues_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
+    let scans = Kind::OF_QUEUES.map(|kind| keys_of_target(job, Some(kind.name())));
+    Ok(try_join_all(scans).await?.into_iter().flatten().collect())
 }
 
 /// The source's selected keys of all types.

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use rivermark_output::human;
 use rivermark_types::EntryId;
 
+use crate::arguments::Depth;
 use crate::entries::{Pages, total_bytes};
 use crate::fault::Result;
 use crate::job::Job;
 use crate::model::{Key, Stream};
 use crate::plan::Conflict;
 use crate::progress::Counts;
-use crate::report::{Findings, Report, Verdict, print};
+use crate::report::{Findings, Report, Verdict, print, print_list};
 use crate::switch::functions;
 use crate::{discover, mirror, queues, read, values};
 
@@ -24,7 +25,7 @@ struct Forecast {
 pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     let inventory = discover::inventory(job).await?;
     job.progress.begin("Reading", Counts { streams: inventory.streams.len() as u64, ..Counts::default() }, 0);
-    let mut report = Report { left_behind: inventory.left_behind(), ..Report::default() };
+    let mut report = Report::of(&inventory, Depth::Full);
     let mut bytes = 0;
     for (key, forecast) in job.each(&inventory.streams, async |key| forecast(job, key).await).await? {
         let forecast = match forecast {
@@ -49,6 +50,15 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     let (found, value_bytes) = values::check::forecast(job, &inventory.values, has_switched).await?;
     report.values = found;
     bytes += value_bytes;
+    if job.arguments.prune {
+        if has_switched {
+            print("--prune would be refused, because streams at the target are ahead of the source's.");
+        }
+        report.values.queues_only_at_target.clear();
+        let mut keys = std::mem::take(&mut report.values.only_at_target);
+        keys.retain(|key| !inventory.streams.contains(key));
+        print_list("Would save and delete at the target:", keys.iter().map(Key::to_string));
+    }
     queues::report_defaults(job, &mut report).await?;
     functions::compare(job, &mut report).await?;
     report.print_lists();
@@ -56,6 +66,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         print(&format!("The target could not be checked: {error:#}."));
     }
     print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), human::bytes(bytes as u64)));
+    report.warn_of_queues();
     let skips_nothing =
         report.left_alone.is_empty() && report.failed.is_empty() && report.values.unequal() == 0;
     Ok(if skips_nothing && !report.has_omissions() { Verdict::Equal } else { Verdict::Different })

@@ -18,11 +18,19 @@ pub(crate) struct Inventory {
     pub other_databases: BTreeSet<u32>,
     /// Streams in an RDB file whose TTL has expired.
     pub expired: Vec<Key>,
-    pub is_of_file: bool,
+    /// The selected lists and sorted sets, if they are not copied.
+    pub queues: BTreeSet<Key>,
+    /// With `--prune`: the lists and sorted sets that no pattern names.
+    pub unselected_queues: BTreeSet<Key>,
+    /// With `--prune`: whether a pattern selects nothing.
+    pub has_idle_pattern: bool,
 }
 
 impl Inventory {
     pub fn add_other(&mut self, key: Key, kind: &str) {
+        if Kind::OF_QUEUES.iter().any(|it| it.name() == kind) {
+            self.queues.insert(key.clone());
+        }
         match self.other_types.get_mut(kind) {
             Some((count, _)) => *count += 1,
             None => drop(self.other_types.insert(kind.to_owned(), (1, key))),
@@ -34,13 +42,9 @@ impl Inventory {
             format!("{} of type {}, such as {example}", counted(*count, "key"), kind.escape_debug())
         });
         let of_values = self.other_types.iter().filter(|(kind, _)| Kind::named(kind).is_some());
-        let values = Some(of_values.map(|(_, (count, _))| count).sum()).filter(|count| *count > 0).map(|count| {
-            let advice = match self.is_of_file {
-                true => "Values in RDB files stay behind. Start a redis-server on a copy, and import from there with --values",
-                false => "To copy values, add --values",
-            };
-            format!("that includes {}. {advice}", counted(count, "value"))
-        });
+        let values = Some(of_values.map(|(_, (count, _))| count).sum()).filter(|count| *count > 0);
+        let values = values
+            .map(|count| format!("that includes {}. To copy values, add --values", counted(count, "value")));
         let databases = self
             .other_databases
             .iter()

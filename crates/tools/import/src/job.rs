@@ -307,8 +307,14 @@ impl<'a> Job<'a> {
         self.target_bytes.acquire_many(bytes).await.expect("the semaphore is never closed")
     }
 
+    pub fn selects_all_keys(&self) -> bool {
+        self.arguments.patterns.is_empty()
+            && self.arguments.exclude.is_empty()
+            && self.databases.chosen().is_none()
+    }
+
     pub fn copies_values(&self) -> bool {
-        (self.arguments.values || self.arguments.standby) && self.source.live().is_some()
+        self.arguments.values || self.arguments.standby
     }
 
     /// Accounts for bytes read from the source, and sleeps as long as `--rate` requires.

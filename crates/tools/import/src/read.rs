@@ -16,7 +16,7 @@ use crate::server::Server;
 
 const PENDING_PER_PAGE: usize = 1000;
 /// A TTL whose round trip took longer is read again, together with the server's clock.
-const DEADLINE_UNCERTAINTY_MS_MAX: u64 = 200;
+pub(crate) const DEADLINE_UNCERTAINTY_MS_MAX: u64 = 200;
 const LOOKUPS_AT_ONCE: usize = 100;
 
 pub(crate) async fn kind(server: &Server, key: &Key) -> Result<String> {

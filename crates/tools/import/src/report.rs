@@ -9,6 +9,7 @@ use rivermark_types::EntryId;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
 use crate::arguments::Depth;
+use crate::inventory::Inventory;
 use crate::model::{Key, Name, Stream};
 use crate::plan::Conflict;
 use crate::progress::{self, counted};
@@ -89,6 +90,13 @@ pub(crate) struct Report {
     pub failed: BTreeMap<Key, String>,
     /// Keys and databases that are not copied. Omissions within a stream are in its findings.
     pub left_behind: Vec<String>,
+    /// The lists and sorted sets among those.
+    pub queues_left_behind: BTreeSet<Key>,
+    /// As in [`Inventory`].
+    pub unselected_queues: BTreeSet<Key>,
+    pub has_idle_pattern: bool,
+    /// Whether clients pushed to lists at the source during the check, which may be lists that are not selected.
+    pub has_pushes: bool,
     pub left_alone: BTreeMap<Key, Conflict>,
     pub only_at_target: Vec<Key>,
     /// The commands that would give the target the source's default policies.
@@ -98,6 +106,59 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// With what the inventory does not copy.
+    pub fn of(inventory: &Inventory, depth: Depth) -> Self {
+        Self {
+            depth,
+            left_behind: inventory.left_behind(),
+            queues_left_behind: inventory.queues.clone(),
+            unselected_queues: inventory.unselected_queues.clone(),
+            has_idle_pattern: inventory.has_idle_pattern,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the two sides may have different jobs, whatever the verdict is.
+    pub fn may_have_different_jobs(&self) -> bool {
+        !self.queues_left_behind.is_empty()
+            || !self.values.queues_only_at_target.is_empty()
+            || (self.has_idle_pattern && !self.unselected_queues.is_empty())
+            || self.has_pushes
+    }
+
+    /// Follows the verdict, where a reader stops.
+    pub fn warn_of_queues(&self) {
+        if !self.queues_left_behind.is_empty() {
+            print(&format!(
+                "WARNING: these lists and sorted sets were not copied: {}. If they hold jobs, run the import with --values before you \
+                 start any program at the target.",
+                abbreviate(&self.queues_left_behind)
+            ));
+        }
+        if !self.unselected_queues.is_empty() {
+            let warning =
+                if self.has_idle_pattern { "WARNING: a --match selects no key, and these" } else { "These" };
+            print(&format!(
+                "{warning} lists and sorted sets are not selected: {}. If they hold jobs of the programs that you move, add a --match \
+                 for them before you start those at the target.",
+                abbreviate(&self.unselected_queues)
+            ));
+        }
+        if self.has_pushes {
+            print(
+                "WARNING: clients still push to lists at the source. Make sure that these are not the programs that you move, before \
+                 you start those at the target.",
+            );
+        }
+        if !self.values.queues_only_at_target.is_empty() && self.values.prune_refusal.is_none() {
+            print(&format!(
+                "WARNING: these lists and sorted sets exist only at the target: {}. If they hold jobs that are finished by now, those \
+                 would run again: run the import with --prune before you start any program at the target.",
+                abbreviate(&self.values.queues_only_at_target)
+            ));
+        }
+    }
+
     pub fn mentions(&self, key: &Key) -> bool {
         self.streams.contains_key(key) || self.failed.contains_key(key) || self.left_alone.contains_key(key)
     }
@@ -190,6 +251,9 @@ impl Report {
             let count = counted(self.values.only_at_target.len() as u64, "value");
             print(&format!("Only at the target, and not touched: {count}, such as {example}"));
         }
+        if self.values.pruned > 0 {
+            print(&format!("Deleted {} that only the target had.", counted(self.values.pruned, "value")));
+        }
         let with_own: BTreeSet<_> = self
             .streams
             .iter()
@@ -220,11 +284,21 @@ impl Report {
     /// Prints the result of a check.
     pub fn conclude(&self) -> Verdict {
         self.print_lists();
+        let verdict = self.print_verdict();
+        self.warn_of_queues();
+        verdict
+    }
+
+    fn print_verdict(&self) -> Verdict {
         let skipped = self.left_alone.len() + self.failed.len();
         let all = self.streams.len() + skipped;
         let values = self.values.count + self.values.unequal();
         match (self.differences().count() + skipped, self.values.unequal()) {
-            _ if all == 0 && values == 0 => {
+            _ if let Some(refusal) = &self.values.prune_refusal => {
+                print(&format!("Not equal: {refusal}"));
+                Verdict::Different
+            }
+            _ if all == 0 && values == 0 && self.values.pruned == 0 => {
                 print("No streams found. Check the address of the source, --db and --exclude.");
                 Verdict::Unfinished
             }
@@ -233,10 +307,10 @@ impl Report {
                 Verdict::Different
             }
             (0, 0) => {
-                let caveat = if self.depth == Depth::Sample {
-                    " (only a sample of the entries was compared)"
-                } else {
-                    ""
+                let caveat = match self.depth {
+                    Depth::Sample if values > 0 => " (only a sample was compared with the target)",
+                    Depth::Sample => " (only a sample of the entries was compared)",
+                    Depth::Full => "",
                 };
                 print(&format!("Equal: {}{caveat}", self.totals()));
                 Verdict::Equal
@@ -286,7 +360,7 @@ pub(crate) fn abbreviate(keys: &BTreeSet<Key>) -> String {
     if keys.len() > NAMED { format!("{names} and {} more", keys.len() - NAMED) } else { names }
 }
 
-fn print_list(heading: &str, lines: impl IntoIterator<Item = String>) {
+pub(crate) fn print_list(heading: &str, lines: impl IntoIterator<Item = String>) {
     for (index, line) in lines.into_iter().enumerate() {
         if index == 0 {
             print(heading);

@@ -257,6 +257,38 @@ impl Server {
         Ok((ApproxTime { ms, uncertainty_ms }, tuple(Value::Array(replies))?))
     }
 
+    /// Sends two commands for each key, in one pipeline for each node and database, and estimates when they ran. A key that gets an
+    /// error, such as a redirect, has no replies.
+    pub async fn query_each(
+        &self,
+        requests: Vec<(&Key, [Cmd; 2])>,
+    ) -> Result<(ApproxTime, Vec<Option<[Value; 2]>>)> {
+        let start = Instant::now();
+        let mut results = vec![None; requests.len()];
+        let mut by_node: BTreeMap<NodeDatabase, (Pipeline, Vec<(usize, u16)>)> = BTreeMap::new();
+        for (index, (key, commands)) in requests.into_iter().enumerate() {
+            let slot = Slot::of(&key.name.0).get();
+            let node = self.moved.borrow().get(&slot).cloned().unwrap_or_else(|| self.seed());
+            let (pipeline, keys) = by_node.entry((node, key.database)).or_default();
+            for command in commands {
+                pipeline.add_command(command);
+            }
+            keys.push((index, slot));
+        }
+        for (node_db, (pipeline, keys)) in by_node {
+            let mut replies = self.exchange(&node_db, READ_CONNECTION, &pipeline).await?.into_iter();
+            for (index, slot) in keys {
+                let pair = replies.next().zip(replies.next()).map(<[Value; 2]>::from);
+                results[index] = pair.filter(|pair| first_error(pair).is_none());
+                if results[index].is_some() {
+                    self.record_reply(slot, &node_db, None);
+                }
+            }
+        }
+        let uncertainty_ms = start.elapsed().as_millis() as u64;
+        Ok((ApproxTime { ms: local_ms() - (uncertainty_ms / 2) as i64, uncertainty_ms }, results))
+    }
+
     /// Like [`query`](Self::query), and also gets the server's time for the command.
     pub async fn query_timed(&self, key: &Key, command: Cmd) -> Result<(ApproxTime, Value)> {
         // Rivermark answers TIME only after all requests before it, and would no longer batch the reads of a pipeline.

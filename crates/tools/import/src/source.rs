@@ -12,7 +12,7 @@ use std::fmt;
 
 use rivermark_types::EntryId;
 
-pub(crate) use self::dump::{Dump, is_file};
+pub(crate) use self::dump::{Dump, FilePages, is_file};
 pub(crate) use self::live::Live;
 use crate::fault::Result;
 use crate::model::{Entry, Group, GroupDetails, Key, Name, Stream};

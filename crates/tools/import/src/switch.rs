@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use self::functions::Functions;
 use self::standby::POLL_INTERVAL;
 use crate::arguments::Depth;
+use crate::inventory::Inventory;
 use crate::job::{Job, ensure_nothing_lost};
 use crate::mirror::{Mirror, Pass};
 use crate::model::Key;
@@ -23,6 +24,7 @@ use crate::report::{
     Report, STRANDED, Verdict, abbreviate, print, print_left_alone, print_values_left_alone,
 };
 use crate::values::mirror::Values;
+use crate::values::prune::Pruning;
 use crate::{check, discover, queues, read, values};
 
 /// While following, the import sleeps as long as its last pass took, within these bounds.
@@ -41,7 +43,7 @@ pub(crate) async fn check_only(job: &Job<'_>, depth: Depth) -> anyhow::Result<Ve
     // A scan can miss a key that migrates meanwhile, so each verdict rests on more than one.
     let mut streams = job.with_retries(async || discover::streams(job).await).await?;
     streams.extend(inventory.streams.iter().cloned());
-    let mut report = Report { depth, left_behind: inventory.left_behind(), ..Report::default() };
+    let mut report = Report::of(&inventory, depth);
     check::streams(job, &streams, &mut report).await?;
     let listed = job.with_retries(async || discover::streams(job).await).await?;
     check::streams(job, &unreported(&listed, &report), &mut report).await?;
@@ -78,7 +80,7 @@ pub(crate) async fn follow(job: &Job<'_>) -> anyhow::Result<Verdict> {
         match import.finish(QUIET_PERIOD).await? {
             FinishResult::Checked(report) => {
                 let verdict = report.conclude();
-                if verdict == Verdict::Equal {
+                if verdict == Verdict::Equal && !report.may_have_different_jobs() {
                     print(&format!("Start producers and consumers on {}.", job.target.address()));
                 }
                 return Ok(verdict);
@@ -103,7 +105,9 @@ struct Import<'a> {
     functions: Functions,
     streams: BTreeSet<Key>,
     next_scan: Instant,
-    left_behind: Vec<String>,
+    /// Without its streams and values, so it has only what is left behind.
+    inventory: Inventory,
+    pruning: Option<Pruning>,
     /// The streams that were already reported as left alone while following.
     announced: BTreeSet<Key>,
     /// The streams whose last update has failed, and why.
@@ -120,9 +124,9 @@ impl<'a> Import<'a> {
     /// Makes the first pass.
     async fn copy(job: &'a Job<'a>) -> anyhow::Result<Self> {
         let start = Instant::now();
-        let inventory = discover::inventory(job).await?;
-        let left_behind = inventory.left_behind();
-        let streams = inventory.streams;
+        let mut inventory = discover::inventory(job).await?;
+        let streams = std::mem::take(&mut inventory.streams);
+        let values = std::mem::take(&mut inventory.values);
         let generation = job.source.epoch().generation;
         let total = announce_copy(job, &streams).await?;
         let mirror = Mirror::new(job);
@@ -135,7 +139,8 @@ impl<'a> Import<'a> {
             functions: Functions::default(),
             streams,
             next_scan: start,
-            left_behind,
+            inventory,
+            pruning: None,
             announced,
             failed,
             generation,
@@ -154,13 +159,20 @@ impl<'a> Import<'a> {
             time(start.elapsed().as_secs_f64())
         ));
         if job.copies_values() {
-            import.copy_values(inventory.values).await?;
+            import.copy_values(values).await?;
         }
         Ok(import)
     }
 
     /// Values come after the streams, which show whether programs have switched over already.
     async fn copy_values(&mut self, keys: BTreeSet<Key>) -> anyhow::Result<()> {
+        if self.job.arguments.prune {
+            ensure!(
+                !keys.is_empty() || !self.streams.is_empty() || !self.job.arguments.patterns.is_empty(),
+                "the source has no keys, so --prune would delete every value at the target. Check the address and the database of the source"
+            );
+            self.pruning = Some(Pruning::begin(self.job, &keys, self.values.has_switched).await?);
+        }
         let start = Instant::now();
         self.job.progress.begin_values("Copying", keys.len());
         self.values = Values::new(self.job, keys);
@@ -212,8 +224,8 @@ impl<'a> Import<'a> {
             let choose =
                 |key: &Key| if generation == self.generation { choose(key) } else { Some(Pass::Quick) };
             let only = only.filter(|_| generation == self.generation);
-            let keys =
-                only.unwrap_or(&self.streams).iter().filter(|key| choose(key).is_some()).cloned().collect();
+            let is_chosen = |key: &&Key| self.streams.contains(key) && choose(key).is_some();
+            let keys = only.unwrap_or(&self.streams).iter().filter(is_chosen).cloned().collect();
             let update = async |key: &Key| mirror.update(key, choose(key).unwrap_or(Pass::Quick)).await;
             let mut results = job.each(&keys, update).await?;
             ensure_nothing_lost(job, &mirror.lost(), "stream")?;
@@ -329,16 +341,20 @@ impl<'a> Import<'a> {
         let is_recent = !job.arguments.follow && depth == Depth::Full && self.has_short_streams;
         let mut current = if job.arguments.follow { BTreeSet::new() } else { self.values.owned() };
         current.extend(if is_recent { self.mirror.owned() } else { BTreeSet::new() });
-        if !self.pass(move |key| (!current.contains(key)).then_some(first)).await?.is_empty() {
-            // Report a producer that is still running before the check, which takes much longer.
-            let changed = self.pass(|_| Some(Pass::Quick)).await?;
+        let last_changes = self.pass(move |key| (!current.contains(key)).then_some(first)).await?;
+        if !last_changes.is_empty() {
+            // Report a producer that is still running before the check, which takes much longer. A sample is
+            // quick, so only what has just changed is read again.
+            let only = Some(&last_changes).filter(|_| depth == Depth::Sample);
+            let changed = self.pass_over(only, |_| Some(Pass::Quick)).await?;
             if !changed.is_empty() {
                 return Ok(FinishResult::StillChanging(abbreviate(&changed)));
             }
         }
         let copied = Instant::now();
+        let pushes = job.with_retries(async || discover::pushes(job).await).await?;
         let generation = self.generation;
-        let mut report = Report { depth, left_behind: self.left_behind.clone(), ..Report::default() };
+        let mut report = Report::of(&self.inventory, depth);
         let checked = self.mirror.owned().into_iter().filter(|key| !self.failed.contains_key(key)).collect();
         check::streams(job, &checked, &mut report).await?;
         self.repair(&mut report).await?;
@@ -356,6 +372,12 @@ impl<'a> Import<'a> {
         if self.generation != generation {
             return Ok(FinishResult::StillChanging(job.source.last_event()));
         }
+        // A queue whose workers keep up is empty at every pass.
+        let has_pushes = job.with_retries(async || discover::pushes(job).await).await? != pushes;
+        if has_pushes && job.selects_all_keys() {
+            return Ok(FinishResult::StillChanging("clients push to lists".to_owned()));
+        }
+        report.has_pushes = has_pushes;
         // A stream may have expired between the queries to the two sides.
         check::streams(job, &differing, &mut report).await?;
         report.left_alone = self.mirror.left_alone();
@@ -370,6 +392,17 @@ impl<'a> Import<'a> {
         }
         self.functions.add_to(&mut report);
         self.values.conclude(&mut report.values).await?;
+        if let Some(pruning) = &self.pruning {
+            // Such a key is reported as holding another type.
+            report.values.only_at_target.retain(|key| !listed.contains(key));
+            pruning.finish(job, &mut report.values, self.values.has_switched).await?;
+        }
+        // A queue may have been empty when the import began.
+        if let Some(live) = job.source.live().filter(|_| job.arguments.follow && !job.copies_values())
+            && let Some(queues) = job.with_retries(async || discover::queues(job, live).await).await?
+        {
+            report.queues_left_behind = queues;
+        }
         let mut report = complete(job, &listed, report).await?;
         queues::suspension::resume(job, &mut report).await?;
         Ok(FinishResult::Checked(Box::new(report)))

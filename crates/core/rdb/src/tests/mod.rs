@@ -4,3 +4,4 @@ mod damage;
 mod file;
 mod fixtures;
 mod footer;
+mod values;

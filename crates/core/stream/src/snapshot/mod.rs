@@ -20,6 +20,7 @@ pub(crate) mod image;
 pub(crate) mod object_restore;
 pub(crate) mod record;
 mod redis_dump;
+mod redis_value;
 pub(crate) mod restore;
 pub(crate) mod stream_records;
 pub(crate) mod stream_restore;

@@ -1,11 +1,11 @@
-//! Converts a stream payload of Redis's DUMP to our own format.
+//! Converts a payload of Redis's DUMP to our own format.
 //!
 //! The node that receives a RESTORE calls this before the command enters the log. The machine must not: two builds may
 //! parse the same payload differently, and two replicas must not.
 
 use bytes::Bytes;
 use rivermark_commands::NoBlobs;
-use rivermark_rdb::{EntriesRead, Group, Idempotence, Node, Stream, read};
+use rivermark_rdb::{EntriesRead, Group, Idempotence, Node, Stream, ValuePayload, read};
 use rivermark_types::limits::{IDEMPOTENT_PAIRS_MAX, IDEMPOTENT_S_MAX, RESTORE_PAYLOAD_BYTES_MAX};
 use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, StreamKey};
 
@@ -14,6 +14,7 @@ use super::error::RestoreError;
 use super::record::{
     ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem,
 };
+use super::redis_value;
 use super::stream_restore::StreamRestore;
 use crate::keyspace::object::ObjectRef;
 use crate::stream::blob::BlobContext;
@@ -29,10 +30,13 @@ const DECOMPRESSED_MAX: usize = 4 * RESTORE_PAYLOAD_BYTES_MAX;
 /// machine validates it after checking that the key is free.
 ///
 /// # Errors
-/// The payload is from Redis, but is not a stream, is damaged, or is larger than RESTORE accepts.
+/// The payload is from Redis, but has a type that Rivermark lacks, is damaged, or is larger than RESTORE accepts.
 pub fn convert_dump(payload: &Bytes) -> Result<Bytes, RdbError> {
     if payload.starts_with(&HEAD) {
         return Ok(payload.clone());
+    }
+    if let Some(foreign) = ValuePayload::of(payload) {
+        return dumped(ObjectRef::Value(&redis_value::read(&foreign, DECOMPRESSED_MAX)?));
     }
     match read(payload, DECOMPRESSED_MAX) {
         Ok(stream) => converted(&stream),
@@ -65,7 +69,11 @@ fn converted(foreign: &Stream<'_>) -> Result<Bytes, RdbError> {
     }
     foreign.groups.iter().try_for_each(|group| take_group(&mut restore, group)).map_err(malformed)?;
     let (_, stream) = restore.close().map_err(malformed)?.ok_or(RdbError::Malformed("no stream"))?;
-    let dumped = dump(ObjectRef::Stream(&stream), RESTORE_PAYLOAD_BYTES_MAX, false, &NoBlobs)
+    dumped(ObjectRef::Stream(&stream))
+}
+
+fn dumped(object: ObjectRef<'_>) -> Result<Bytes, RdbError> {
+    let dumped = dump(object, RESTORE_PAYLOAD_BYTES_MAX, false, &NoBlobs)
         .map_err(|missing| malformed(missing.into()))?;
     dumped.map(Bytes::from).ok_or(RdbError::TooLarge)
 }

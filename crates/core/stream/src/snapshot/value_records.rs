@@ -14,7 +14,7 @@ use crate::value::Value;
 use crate::value::member::Member;
 
 /// How many members are added at once.
-const MEMBERS_AT_ONCE: usize = 256;
+pub(super) const MEMBERS_AT_ONCE: usize = 256;
 
 pub(crate) fn value_records<'a>(
     key: Cow<'a, StreamKey>,

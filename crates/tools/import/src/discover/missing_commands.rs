@@ -35,10 +35,15 @@ pub(crate) async fn warn(job: &Job<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Of a line of INFO commandstats.
+pub(super) fn calls(statistics: &str) -> Option<u64> {
+    statistics.strip_prefix("calls=")?.split(',').next()?.parse().ok()
+}
+
 fn missing(info: &Fields) -> impl Iterator<Item = (&'static str, u64)> {
     info.iter().filter_map(|(field, statistics)| {
         let name = find_absent(field.strip_prefix("cmdstat_")?.as_bytes())?;
-        let calls = statistics.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
+        let calls = calls(statistics)?;
         let is_from_program = !NOT_FROM_PROGRAMS.iter().any(|prefix| name.starts_with(prefix));
         (calls > 0 && is_from_program).then_some((name, calls))
     })

@@ -1,4 +1,6 @@
-//! An RDB file as the source. Groups are kept in memory, and entries are read from the file when they are needed.
+//! An RDB file as the source. Groups and the names of keys are kept in memory, and entries and values are read from the file when they are needed.
+
+mod values;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,9 +10,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use rivermark_output::human;
-use rivermark_rdb::{EntriesRead, FileError, NodeLocation, Record, Value};
+use rivermark_rdb::{EntriesRead, FileError, FileInfo, NodeLocation, Record, Value};
 use rivermark_types::UnixMillis;
 
+pub(crate) use self::values::FilePages;
+use self::values::StoredValue;
 use crate::arguments::ImportArguments;
 use crate::databases::Databases;
 use crate::fault::{Fault, Result};
@@ -29,6 +33,8 @@ pub(crate) struct Dump {
     pub path: PathBuf,
     file: File,
     streams: BTreeMap<Key, (StoredStream, Option<ApproxTime>)>,
+    values: BTreeMap<Key, StoredValue>,
+    pub info: FileInfo,
     pub inventory: Inventory,
     opened_ms: i64,
 }
@@ -63,6 +69,7 @@ impl Dump {
         let file = File::open(&path).with_context(|| format!("cannot read {name}"))?;
         note(&format!("Reading {name} ({}).", human::bytes(metadata.len())));
         let mut streams = BTreeMap::new();
+        let mut values = BTreeMap::new();
         let mut inventory = Inventory::default();
         let visit = |Record { database, key, deadline, value }| {
             let key = Key { database: database.try_into().unwrap_or(u32::MAX), name: Name(key) };
@@ -71,6 +78,13 @@ impl Dump {
                 _ if !databases.selects(key.database) => drop(inventory.other_databases.insert(key.database)),
                 _ if !arguments.selects(&key.name.0) => {}
                 Value::Other(kind) => inventory.add_other(key, kind),
+                Value::Plain(_) if has_expired(deadline) => {}
+                Value::Plain(location) if arguments.values => {
+                    values.insert(key, StoredValue { location, deadline });
+                }
+                Value::Plain(location) => {
+                    inventory.add_other(key, StoredValue { location, deadline }.kind().name())
+                }
                 Value::Stream(_) if has_expired(deadline) => inventory.expired.push(key),
                 Value::Stream(mut stream) => {
                     stream.groups.sort_by(|one, other| one.name.cmp(&other.name));
@@ -90,15 +104,9 @@ impl Dump {
                 "The file has the keys of only one cluster node. Import the other primaries' files as well.",
             );
         }
-        if info.has_functions {
-            note("The file's functions stay behind. Start a redis-server on a copy, and import from there.");
-        }
-        if arguments.values {
-            note("--values has no effect: values in RDB files stay behind.");
-        }
-        inventory.is_of_file = true;
+        inventory.values = values.keys().cloned().collect();
         inventory.streams = streams.keys().cloned().collect();
-        Ok(Self { path, file, streams, inventory, opened_ms: local_ms() })
+        Ok(Self { path, file, streams, values, info, inventory, opened_ms: local_ms() })
     }
 
     pub fn has(&self, key: &Key) -> bool {

@@ -9,6 +9,7 @@ use crate::job::Job;
 use crate::model::{Info, bytes, list, text};
 use crate::report::Report;
 use crate::server::Server;
+use crate::source::Source;
 
 /// The code of each library, by its name.
 type Libraries = BTreeMap<String, Vec<u8>>;
@@ -38,22 +39,14 @@ impl Functions {
 
     async fn updated(&self, job: &Job<'_>) -> Result<Self> {
         let mut next = Self { generation: job.source.epoch().generation, ..Self::default() };
-        let Some(live) = job.source.live().filter(|_| job.target_error.is_none()) else { return Ok(next) };
-        let memory = if_supported(live.server.info(&(live.server.seed(), 0), &["memory"]).await)?;
-        let has_libraries =
-            memory.map(|info| info.get("number_of_libraries").is_some_and(|count| count != "0"));
-        let wanted = if has_libraries == Some(false) {
-            Some(Libraries::new())
-        } else {
-            if_supported(libraries(&live.server).await)?
-        };
-        let Some(wanted) = wanted else {
-            if has_libraries == Some(true) {
-                next.left_behind
-                    .push("the functions: to see them, the source's user needs +function|list".to_owned());
+        let wanted = match &job.source {
+            _ if job.target_error.is_some() => return Ok(next),
+            Source::Live(live) => next.libraries_of(&live.server).await?,
+            Source::Dump(dump) => {
+                Some(dump.info.libraries.iter().map(|code| (name_in(code), code.clone())).collect())
             }
-            return Ok(next);
         };
+        let Some(wanted) = wanted else { return Ok(next) };
         if wanted.is_empty() && self.copied.is_empty() {
             return Ok(next);
         }
@@ -70,8 +63,10 @@ impl Functions {
             .filter(|(name, code)| !wanted.contains_key(*name) && present.get(*name) == Some(code))
         {
             // A source that has restarted may have lost the library.
-            live.catch_up(job.arguments.retry_for).await?;
-            live.node_dbs().await?;
+            if let Some(live) = job.source.live() {
+                live.catch_up(job.arguments.retry_for).await?;
+                live.node_dbs().await?;
+            }
             if job.source.epoch().generation == self.generation {
                 if_supported(job.target.send(cmd("FUNCTION").arg("DELETE").arg(name)).await)?;
             }
@@ -83,6 +78,22 @@ impl Functions {
             }
         }
         Ok(next)
+    }
+
+    /// `None` if the user may not list them.
+    async fn libraries_of(&mut self, source: &Server) -> Result<Option<Libraries>> {
+        let memory = if_supported(source.info(&(source.seed(), 0), &["memory"]).await)?;
+        let has_libraries =
+            memory.map(|info| info.get("number_of_libraries").is_some_and(|count| count != "0"));
+        if has_libraries == Some(false) {
+            return Ok(Some(Libraries::new()));
+        }
+        let found = if_supported(libraries(source).await)?;
+        if found.is_none() && has_libraries == Some(true) {
+            self.left_behind
+                .push("the functions: to see them, the source's user needs +function|list".to_owned());
+        }
+        Ok(found)
     }
 
     /// Returns the difference that remains.
@@ -110,6 +121,16 @@ impl Functions {
             other => other.map(|_| None),
         }
     }
+}
+
+/// The name in a first line such as `#!lua name=shop`.
+fn name_in(code: &[u8]) -> String {
+    let code = String::from_utf8_lossy(code);
+    let words = code.lines().next().unwrap_or_default().split_whitespace();
+    let mut names = words
+        .filter_map(|word| word.split_once('='))
+        .filter(|(key, _)| key.trim_start_matches(['"', '\'']).eq_ignore_ascii_case("name"));
+    names.next().map(|(_, name)| name.trim_matches(['"', '\'']).to_owned()).unwrap_or_default()
 }
 
 /// For a check or a dry run.

@@ -97,7 +97,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
 async fn ensure_patterns_match(job: &Job<'_>, live: &Live) -> anyhow::Result<()> {
     let keys = job.with_retries(async || discover::keys(job, live).await).await?;
     let mut future_keys = BTreeSet::new();
-    if job.arguments.ensure_patterns_match(&keys, &future_keys).is_ok() {
+    if job.arguments.ensure_patterns_match(&[&keys, &future_keys]).is_ok() {
         return Ok(());
     }
     let read_names = async |key: &Key| {
@@ -107,7 +107,7 @@ async fn ensure_patterns_match(job: &Job<'_>, live: &Live) -> anyhow::Result<()>
     for (key, names) in job.each(&keys, read_names).await? {
         future_keys.extend(names.into_iter().flatten().map(|name| Key { database: key.database, name }));
     }
-    job.arguments.ensure_patterns_match(&keys, &future_keys)
+    job.arguments.ensure_patterns_match(&[&keys, &future_keys])
 }
 
 async fn read_facts(job: &Job<'_>, live: &Live) -> Result<Facts> {

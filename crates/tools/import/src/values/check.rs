@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::contents::{Found, Kind, Member};
+use super::contents::Found;
 use super::findings::ValueFindings;
 use super::plan::{self, Circumstances, Step};
-use super::read::{Loaded, Side};
+use super::read::Side;
 use crate::discover;
 use crate::fault::Result;
 use crate::job::Job;
@@ -22,19 +22,8 @@ enum Comparison {
     Skipped,
 }
 
-/// Also returns whether the value is a hash with fields that expire.
-async fn load_source<'a>(job: &'a Job<'a>, key: &Key) -> Result<(Loaded<'a>, bool)> {
-    let source = Side::source(job)?;
-    let mut expires = false;
-    let inspect = async |kind, page: &[Member]| {
-        expires = expires || (kind == Kind::Hash && source.has_expiring_field(key, page).await?);
-        Ok(())
-    };
-    Ok((source.load_with(key, inspect).await?, expires))
-}
-
 async fn compare(job: &Job<'_>, key: &Key) -> Result<(Comparison, bool)> {
-    let ((source, _permit), has_expiring_fields) = load_source(job, key).await?;
+    let ((source, _permit), has_expiring_fields) = Side::source(job).load_and_inspect(key).await?;
     let source = match source {
         Found::Nothing => return Ok((Comparison::Missing, false)),
         Found::OtherType => return Ok((Comparison::Skipped, false)),
@@ -89,6 +78,11 @@ pub(super) async fn complete(
     }
     found.only_at_target = job.with_retries(async || discover::values_of_target(job).await).await?;
     found.only_at_target.retain(|key| !listed.contains(key) && !found.left_alone.contains_key(key));
+    if !found.only_at_target.is_empty() {
+        found.queues_only_at_target =
+            job.with_retries(async || discover::queues_of_target(job).await).await?;
+        found.queues_only_at_target.retain(|key| found.only_at_target.contains(key));
+    }
     Ok(())
 }
 
@@ -110,7 +104,7 @@ pub(crate) async fn forecast(
 ) -> anyhow::Result<(ValueFindings, usize)> {
     let now = Circumstances { may_replace: job.arguments.replace, has_switched, ..Circumstances::default() };
     let forecast = async |key: &Key| {
-        let ((source, _permit), has_expiring_fields) = load_source(job, key).await?;
+        let ((source, _permit), has_expiring_fields) = Side::source(job).load_and_inspect(key).await?;
         let Some(source) = source.value() else { return Ok(None) };
         let target = match job.target_error {
             None => Side::target(job).load(key).await?.0,
@@ -121,6 +115,9 @@ pub(crate) async fn forecast(
     let mut found = ValueFindings::default();
     let mut bytes = 0;
     let mut replaced = BTreeSet::new();
+    if job.copies_values() && job.target_error.is_none() {
+        complete(job, (keys, &BTreeSet::new()), &mut found).await?;
+    }
     job.progress.begin_values("Reading", keys.len());
     for (key, result) in job.each(keys, forecast).await? {
         match result {

@@ -8,8 +8,10 @@ use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX};
 use crate::fault::{Fault, Result};
 use crate::model::{ApproxTime, Key, bytes, text};
 
-pub(super) const PAGE_MEMBERS_MAX: usize = 1000;
+pub(crate) const PAGE_MEMBERS_MAX: usize = 1000;
 pub(super) const PAGE_BYTES: usize = BATCH_BYTES_TARGET / 2;
+/// A value below this size is asked for as a whole. It is also the size that is assumed without MEMORY USAGE.
+pub(super) const SMALL_VALUE_BYTES: usize = 64 * 1024;
 /// Rivermark adds 1 KiB to the size of a request. The rest is for the other arguments of a transaction, besides its keys.
 const REQUEST_OVERHEAD: usize = 1280;
 
@@ -23,22 +25,30 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// The types in which job queues keep their waiting and their delayed jobs.
+    pub const OF_QUEUES: [Self; 2] = [Self::List, Self::SortedSet];
+
     /// From the reply to TYPE.
     pub fn named(name: &str) -> Option<Self> {
-        match name {
-            "string" => Some(Self::String),
-            "hash" => Some(Self::Hash),
-            "set" => Some(Self::Set),
-            "zset" => Some(Self::SortedSet),
-            "list" => Some(Self::List),
-            _ => None,
+        [Self::String, Self::Hash, Self::Set, Self::SortedSet, Self::List]
+            .into_iter()
+            .find(|kind| kind.name() == name)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::List => "list",
         }
     }
 }
 
 /// A string is one member.
 #[derive(Clone, Debug)]
-pub(super) struct Member {
+pub(crate) struct Member {
     pub name: Vec<u8>,
     /// The value of a field, or a score.
     pub detail: Option<Vec<u8>>,
@@ -47,21 +57,31 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// `position` is the number of members before it.
+    pub fn new(kind: Kind, name: Vec<u8>, detail: Option<Vec<u8>>, position: usize) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (&name, &detail, (kind == Kind::List).then_some(position)).hash(&mut hasher);
+        Self { name, detail, hash: hasher.finish() }
+    }
+
+    /// Versions of Redis print the same score differently, and some of their encodings drop the sign of zero.
+    pub fn score_text(score: f64) -> Vec<u8> {
+        format!("{:e}", score + 0.0).into_bytes()
+    }
+
     /// Reads the items of a reply. `position` is the number of members before them.
     pub fn parse_all(kind: Kind, items: Vec<Value>, position: usize) -> Result<Vec<Self>> {
         let mut items = items.into_iter();
         let mut members = Vec::new();
         while let Some(name) = items.next() {
             let name = bytes(name)?;
-            let mut hasher = DefaultHasher::new();
             let mut next = || items.next().ok_or(Fault::Malformed("pairs"));
             let detail = match kind {
                 Kind::Hash => Some(bytes(next()?)?),
                 Kind::SortedSet => Some(score(next()?)?),
                 Kind::String | Kind::Set | Kind::List => None,
             };
-            (&name, &detail, (kind == Kind::List).then_some(position + members.len())).hash(&mut hasher);
-            members.push(Self { name, detail, hash: hasher.finish() });
+            members.push(Self::new(kind, name, detail, position + members.len()));
         }
         Ok(members)
     }
@@ -71,10 +91,8 @@ impl Member {
     }
 }
 
-/// Versions of Redis print the same score differently, and some of their encodings drop the sign of zero.
 fn score(reply: Value) -> Result<Vec<u8>> {
-    let score: f64 = text(reply)?.parse().map_err(|_| Fault::Malformed("a score"))?;
-    Ok(format!("{:e}", score + 0.0).into_bytes())
+    text(reply)?.parse().map(Member::score_text).map_err(|_| Fault::Malformed("a score"))
 }
 
 /// Fails if no request can carry a member of this size.
@@ -122,6 +140,12 @@ impl Contents {
         self.hashes.sort_unstable();
         self.hashes.dedup();
         (!self.hashes.is_empty()).then_some(self)
+    }
+
+    /// For a small value, its type and what to ask for so that one reply has all of it: its members, or the bytes of a string.
+    pub fn shape(&self) -> Option<(Kind, u32)> {
+        let members = self.members.as_ref().filter(|_| self.bytes < SMALL_VALUE_BYTES)?;
+        Some((self.kind, if self.kind == Kind::String { self.bytes } else { members.len() } as u32))
     }
 
     /// Does not cover the deadline, which is only known approximately.

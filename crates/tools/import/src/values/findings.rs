@@ -16,6 +16,12 @@ pub(crate) struct ValueFindings {
     /// Hashes whose fields have times to live, which Rivermark lacks.
     pub with_expiring_fields: BTreeSet<Key>,
     pub only_at_target: BTreeSet<Key>,
+    /// The lists and sorted sets among those.
+    pub queues_only_at_target: BTreeSet<Key>,
+    /// How many `--prune` has deleted.
+    pub pruned: u64,
+    /// Why it has deleted none.
+    pub prune_refusal: Option<String>,
 }
 
 impl ValueFindings {

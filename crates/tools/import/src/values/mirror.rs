@@ -3,16 +3,20 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::contents::Found;
+use super::contents::{Contents, Found};
 use super::findings::ValueFindings;
 use super::plan::{self, Circumstances, Owned, Step};
 use super::read::Side;
-use super::{check, write};
+use super::{check, save, unchanged, write};
+use crate::arguments::Depth;
 use crate::discover;
 use crate::fault::Result;
 use crate::job::{Job, Writer};
 use crate::model::{ApproxTime, Key, local_ms};
 use crate::plan::Conflict;
+
+/// How many values `--final-check sample` compares with the target.
+const SAMPLED_VALUES: usize = 1000;
 
 pub(crate) struct Values<'a> {
     job: &'a Job<'a>,
@@ -25,6 +29,7 @@ pub(crate) struct Values<'a> {
     /// Values of which the target may have more than the source has kept.
     lost: RefCell<BTreeSet<Key>>,
     failed: BTreeMap<Key, String>,
+    with_expiring_fields: RefCell<BTreeSet<Key>>,
 }
 
 impl<'a> Values<'a> {
@@ -37,6 +42,7 @@ impl<'a> Values<'a> {
             left_alone: Default::default(),
             lost: Default::default(),
             failed: Default::default(),
+            with_expiring_fields: Default::default(),
         }
     }
 
@@ -101,13 +107,29 @@ impl<'a> Values<'a> {
         only: Option<&BTreeSet<Key>>,
         is_chosen: impl Fn(&Key) -> bool,
     ) -> anyhow::Result<BTreeSet<Key>> {
-        let keys = only
-            .unwrap_or(&self.keys)
-            .iter()
-            .filter(|key| self.keys.contains(key) && is_chosen(key))
-            .cloned()
-            .collect();
+        let chosen: Vec<&Key> = match only {
+            Some(only) => only.iter().filter(|key| self.keys.contains(key) && is_chosen(key)).collect(),
+            None => self.keys.iter().filter(|key| is_chosen(key)).collect(),
+        };
+        let unchanged = self.find_unchanged(&chosen).await?;
+        let keys = chosen.into_iter().filter(|key| !unchanged.contains(key)).cloned().collect();
         self.update_all(&keys, false).await
+    }
+
+    async fn find_unchanged<'k>(&self, keys: &[&'k Key]) -> anyhow::Result<BTreeSet<&'k Key>> {
+        let job = self.job;
+        let Some(live) = job.source.live() else { return Ok(BTreeSet::new()) };
+        let settled = |key: &&'k Key| {
+            let is_settled = !self.failed.contains_key(key) && !self.left_alone.borrow().contains_key(key);
+            Some((*key, *self.owned.borrow().get(key).filter(|_| is_settled)?))
+        };
+        let copies: Vec<_> = keys.iter().filter_map(settled).collect();
+        let epoch = job.source.epoch();
+        let unchanged = job.with_retries(async || unchanged::find(job, &live.server, &copies).await).await?;
+        for (key, _) in copies.iter().filter(|(key, owned)| owned.epoch != epoch && unchanged.contains(key)) {
+            self.owned.borrow_mut().entry((*key).clone()).and_modify(|owned| owned.epoch = epoch);
+        }
+        Ok(unchanged)
     }
 
     async fn update_all(&mut self, keys: &BTreeSet<Key>, is_thorough: bool) -> anyhow::Result<BTreeSet<Key>> {
@@ -131,10 +153,21 @@ impl<'a> Values<'a> {
         let job = self.job;
         let owned = self.owned.borrow().get(key).copied();
         let writer = Writer::new(job, key);
-        let (source, _permit) = Side::source(job)?.load(key).await?;
+        // Otherwise the check finds the fields that expire.
+        let (source, _permit) = if job.arguments.final_check == Depth::Sample {
+            let (loaded, has_expiring_fields) = Side::source(job).load_and_inspect(key).await?;
+            self.with_expiring_fields.borrow_mut().extend(has_expiring_fields.then(|| key.clone()));
+            loaded
+        } else {
+            Side::source(job).load(key).await?
+        };
         let source = source.value();
+        let shape = source.and_then(Contents::shape);
+        let bytes = source.filter(|_| shape.is_some()).map_or(0, |source| source.bytes as u32);
         let own = |fingerprint, deadline| {
-            self.owned.borrow_mut().insert(key.clone(), Owned { fingerprint, deadline, epoch: writer.epoch });
+            self.owned
+                .borrow_mut()
+                .insert(key.clone(), Owned { fingerprint, deadline, shape, bytes, epoch: writer.epoch });
         };
         if let Some(owned) = owned.filter(|owned| source.is_some_and(|source| owned.is_current(source)))
             && !is_thorough
@@ -151,8 +184,18 @@ impl<'a> Values<'a> {
         let epoch = if owned.is_some() { writer.verify().await? } else { writer.epoch };
         let may_replace = job.arguments.replace;
         let has_switched = self.has_switched;
-        let now = Circumstances { epoch, now_ms: local_ms(), may_replace, has_switched };
+        let now = Circumstances {
+            epoch,
+            now_ms: local_ms(),
+            may_replace,
+            has_switched,
+            is_standby: job.arguments.standby,
+        };
         let step = plan::step(source, &target, owned, now);
+        // A standby has saved its own data before its first pass.
+        if step == Step::Replace && !now.is_standby {
+            Box::pin(save::before_replacing(job, key, source, target.value())).await?;
+        }
         self.left_alone.borrow_mut().remove(key);
         match (step, source) {
             (Step::LeaveAlone(conflict), _) => {
@@ -183,8 +226,26 @@ impl<'a> Values<'a> {
     /// Checks the copies, and updates those that differ. [`Self::conclude`] checks them again.
     pub async fn check(&mut self) -> anyhow::Result<ValueFindings> {
         let mut found = ValueFindings::default();
-        let mut keys = self.owned();
-        keys.retain(|key| !self.failed.contains_key(key) && !self.left_alone.borrow().contains_key(key));
+        let keys: BTreeSet<Key> = {
+            let owned = self.owned.borrow();
+            let left_alone = self.left_alone.borrow();
+            let copied =
+                || owned.keys().filter(|key| !self.failed.contains_key(key) && !left_alone.contains_key(key));
+            let step = match self.job.arguments.final_check {
+                Depth::Sample => owned.len().div_ceil(SAMPLED_VALUES).max(1),
+                Depth::Full => 1,
+            };
+            let keys: BTreeSet<Key> = copied().step_by(step).cloned().collect();
+            found.count = (copied().count() - keys.len()) as u64;
+            found.with_expiring_fields = self
+                .with_expiring_fields
+                .borrow()
+                .iter()
+                .filter(|key| owned.contains_key(key))
+                .cloned()
+                .collect();
+            keys
+        };
         check::values(self.job, &keys, &mut found).await?;
         self.update_all(&found.differences.keys().cloned().collect(), true).await?;
         Ok(found)

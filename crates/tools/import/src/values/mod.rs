@@ -8,6 +8,11 @@ pub(crate) mod contents;
 pub(crate) mod findings;
 pub(crate) mod mirror;
 mod plan;
+pub(crate) mod prune;
 mod read;
+mod save;
 pub(crate) mod standby;
+mod unchanged;
 mod write;
+
+pub(crate) use self::save::save;

@@ -1,6 +1,6 @@
 //! What to do about one key, as a function of what both sides hold and what this run has written.
 
-use super::contents::{Contents, Found};
+use super::contents::{Contents, Found, Kind};
 use crate::model::ApproxTime;
 use crate::plan::Conflict;
 use crate::source::Epoch;
@@ -11,6 +11,10 @@ pub(super) struct Owned {
     /// `None` while a write is in flight, and after one that failed.
     pub fingerprint: Option<u64>,
     pub deadline: Option<ApproxTime>,
+    /// See [`Contents::shape`].
+    pub shape: Option<(Kind, u32)>,
+    /// Only counted for a value with a shape.
+    pub bytes: u32,
     /// The epoch in which the value was last seen at the source.
     pub epoch: Epoch,
 }
@@ -18,6 +22,10 @@ pub(super) struct Owned {
 impl Owned {
     pub fn is_current(&self, source: &Contents) -> bool {
         self.fingerprint == Some(source.fingerprint()) && ApproxTime::agree(self.deadline, source.deadline)
+    }
+
+    fn must_exist(&self) -> bool {
+        self.fingerprint.is_some() && self.deadline.is_none()
     }
 
     /// Whether this run's writes account for what the target holds.
@@ -33,6 +41,8 @@ pub(super) struct Circumstances {
     pub may_replace: bool,
     /// Whether a stream is ahead at the target. A value cannot show that, so the streams speak for it.
     pub has_switched: bool,
+    /// No client can write to a standby, so whatever is missing there is copied again.
+    pub is_standby: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -61,6 +71,14 @@ pub(super) fn step(
         return copy.map_or(Step::Forget, |owned| removal(owned, now));
     };
     let target = match target {
+        // A worker at the target has taken the jobs, and would run them again.
+        Found::Nothing
+            if !now.is_standby
+                && owned.is_some_and(|owned| owned.must_exist())
+                && Kind::OF_QUEUES.contains(&source.kind) =>
+        {
+            return Step::LeaveAlone(Conflict::Changed);
+        }
         Found::Nothing => return Step::Write,
         Found::OtherType => return Step::LeaveAlone(Conflict::OtherType),
         Found::Value(target) if source.difference(target).is_none() => return Step::Keep,
@@ -98,7 +116,6 @@ fn removal(owned: Owned, now: Circumstances) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::values::contents::Kind;
     use crate::values::contents::tests::contents;
 
     fn set(words: &str) -> Contents {
@@ -125,9 +142,31 @@ mod tests {
     }
 
     #[test]
+    fn a_queue_that_was_emptied_at_the_target_is_not_copied_again() {
+        let list = contents(Kind::List, "a b");
+        let fingerprint = Some(list.fingerprint());
+        let owned = Owned { fingerprint, deadline: None, shape: None, bytes: 0, epoch: Epoch::default() };
+        for (source, owned, is_standby, expected) in [
+            (&list, Some(owned), false, Step::LeaveAlone(Conflict::Changed)),
+            (&list, Some(owned), true, Step::Write),
+            (&list, Some(Owned { fingerprint: None, ..owned }), false, Step::Write),
+            (&list, None, false, Step::Write),
+            (&set("a b"), Some(owned), false, Step::Write),
+        ] {
+            let now = Circumstances { is_standby, ..Circumstances::default() };
+            assert_eq!(step(Some(source), &Found::Nothing, owned, now), expected);
+        }
+    }
+
+    #[test]
     fn a_copy_follows_deletions_but_not_losses() {
-        let owned =
-            Owned { fingerprint: Some(set("a b").fingerprint()), deadline: None, epoch: Epoch::default() };
+        let owned = Owned {
+            fingerprint: Some(set("a b").fingerprint()),
+            deadline: None,
+            shape: None,
+            bytes: 0,
+            epoch: Epoch::default(),
+        };
         for (source, target, generation, key_losses, expected) in [
             (Some("a"), "a b", 0, 1, Step::Write),
             (Some("a"), "a b", 1, 0, Step::Stop),

@@ -1,4 +1,4 @@
-//! Reads values in pages, with commands that both Redis 5 and Rivermark have.
+//! Reads values in pages: from a file, or with commands that both Redis 5 and Rivermark have.
 //!
 //! No command limits a page in bytes. So MEMORY USAGE decides how many values are read at once, and the pages of a large value
 //! start with one member and grow as far as the members before them allow.
@@ -7,18 +7,24 @@ use redis::{Cmd, Value};
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 use tokio::sync::SemaphorePermit;
 
-use super::contents::{Contents, Found, Kind, Member, PAGE_BYTES, PAGE_MEMBERS_MAX, ensure_fits};
+use super::contents::{
+    Contents, Found, Kind, Member, PAGE_BYTES, PAGE_MEMBERS_MAX, SMALL_VALUE_BYTES, ensure_fits,
+};
 use crate::fault::{Fault, Result, if_supported};
 use crate::job::Job;
 use crate::model::{ApproxTime, Key, bytes, count, integer, list, text, tuple};
 use crate::read;
 use crate::server::Server;
-
-/// A value below this size is asked for as a whole. It is also the size that is assumed without MEMORY USAGE.
-const SMALL_VALUE_BYTES: usize = 64 * 1024;
+use crate::source::{Dump, FilePages, Source};
 
 #[derive(Clone, Copy)]
-pub(super) struct Side<'a> {
+pub(super) enum Side<'a> {
+    Server(ServerSide<'a>),
+    File(&'a Job<'a>, &'a Dump),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct ServerSide<'a> {
     job: &'a Job<'a>,
     server: &'a Server,
     is_source: bool,
@@ -28,21 +34,89 @@ pub(super) struct Side<'a> {
 pub(super) type Loaded<'a> = (Found, Option<SemaphorePermit<'a>>);
 
 impl<'a> Side<'a> {
-    pub fn source(job: &'a Job<'a>) -> Result<Self> {
-        let live = job.source.live().ok_or(Fault::Refused("values in RDB files stay behind".to_owned()))?;
-        Ok(Self { job, server: &live.server, is_source: true })
+    pub fn source(job: &'a Job<'a>) -> Self {
+        match &job.source {
+            Source::Live(live) => Self::Server(ServerSide { job, server: &live.server, is_source: true }),
+            Source::Dump(dump) => Self::File(job, dump),
+        }
     }
 
     pub fn target(job: &'a Job<'a>) -> Self {
-        Self { job, server: &job.target, is_source: false }
+        Self::Server(ServerSide { job, server: &job.target, is_source: false })
     }
 
     pub async fn load(self, key: &Key) -> Result<Loaded<'a>> {
-        self.load_with(key, async |_, _| Ok(())).await
+        match self {
+            Self::Server(side) => side.load_with(key, async |_, _| Ok(())).await,
+            Self::File(job, dump) => Box::pin(load_from_file(job, dump, key)).await,
+        }
     }
 
+    /// Also returns whether the value is a hash with fields that expire.
+    pub async fn load_and_inspect(self, key: &Key) -> Result<(Loaded<'a>, bool)> {
+        let side = match self {
+            Self::Server(side) => side,
+            Self::File(_, dump) => {
+                let expires = dump.value(key).is_some_and(|value| value.location.has_field_deadlines);
+                return Ok((self.load(key).await?, expires));
+            }
+        };
+        let mut expires = false;
+        let inspect = async |kind, page: &[Member]| {
+            expires = expires || (kind == Kind::Hash && side.has_expiring_field(key, page).await?);
+            Ok(())
+        };
+        Ok((side.load_with(key, inspect).await?, expires))
+    }
+
+    pub fn pages<'k>(self, key: &'k Key, kind: Kind) -> Result<Pages<'a, 'k>> {
+        Ok(match self {
+            Self::Server(side) => Pages::Server(side.pages(key, kind)),
+            Self::File(job, dump) => Pages::File { job, key, kind, pages: Box::new(dump.value_pages(key)?) },
+        })
+    }
+}
+
+async fn load_from_file<'a>(job: &'a Job<'a>, dump: &'a Dump, key: &Key) -> Result<Loaded<'a>> {
+    let Some(stored) = dump.value(key) else {
+        return Ok((if dump.has(key) { Found::OtherType } else { Found::Nothing }, None));
+    };
+    let size = stored.location.bytes as usize;
+    if stored.kind() == Kind::String {
+        ensure_fits(key, Kind::String, size)?;
+    }
+    // The file has it packed and compressed.
+    let permit = job.reserve_entry_bytes(size.saturating_mul(4).min(2 * PAGE_BYTES)).await;
+    let mut contents = Contents::new(stored.kind(), stored.deadline);
+    let mut pages = Side::File(job, dump).pages(key, stored.kind())?;
+    while let Some(page) = pages.next().await? {
+        contents.add(page);
+    }
+    Ok((contents.complete().map_or(Found::Nothing, Found::Value), Some(permit)))
+}
+
+pub(super) enum Pages<'a, 'k> {
+    Server(ServerPages<'a, 'k>),
+    File { job: &'a Job<'a>, key: &'k Key, kind: Kind, pages: Box<FilePages<'a>> },
+}
+
+impl Pages<'_, '_> {
+    pub async fn next(&mut self) -> Result<Option<Vec<Member>>> {
+        match self {
+            Self::Server(pages) => pages.next().await,
+            Self::File { job, key, kind, pages } => {
+                let Some(page) = pages.next(job.page_bytes())? else { return Ok(None) };
+                ensure_fits(key, *kind, page.iter().map(Member::bytes).max().unwrap_or(0))?;
+                job.throttle(page.iter().map(Member::bytes).sum()).await;
+                Ok(Some(page))
+            }
+        }
+    }
+}
+
+impl<'a> ServerSide<'a> {
     /// Also shows each page to `inspect`. A value of the source fails if the target could not take it.
-    pub async fn load_with(
+    async fn load_with(
         self,
         key: &Key,
         mut inspect: impl AsyncFnMut(Kind, &[Member]) -> Result<()>,
@@ -95,12 +169,12 @@ impl<'a> Side<'a> {
         Ok((replies, now, None))
     }
 
-    pub fn pages<'k>(self, key: &'k Key, kind: Kind) -> Pages<'a, 'k> {
-        Pages { side: self, key, kind, cursor: Some(b"0".to_vec()), position: 0, count: 1 }
+    fn pages<'k>(self, key: &'k Key, kind: Kind) -> ServerPages<'a, 'k> {
+        ServerPages { side: self, key, kind, cursor: Some(b"0".to_vec()), position: 0, count: 1 }
     }
 
     /// Whether any of these fields expires, as fields can since Redis 7.4.
-    pub async fn has_expiring_field(self, key: &Key, fields: &[Member]) -> Result<bool> {
+    async fn has_expiring_field(self, key: &Key, fields: &[Member]) -> Result<bool> {
         if fields.is_empty() || self.server.is_rivermark() || !self.server.has_field_deadlines.get() {
             return Ok(false);
         }
@@ -117,8 +191,8 @@ impl<'a> Side<'a> {
     }
 }
 
-pub(super) struct Pages<'a, 'k> {
-    side: Side<'a>,
+pub(super) struct ServerPages<'a, 'k> {
+    side: ServerSide<'a>,
     key: &'k Key,
     kind: Kind,
     /// `None` at the end. Only hashes and sets use its contents.
@@ -127,7 +201,7 @@ pub(super) struct Pages<'a, 'k> {
     count: usize,
 }
 
-impl Pages<'_, '_> {
+impl ServerPages<'_, '_> {
     fn command(&self, cursor: &[u8]) -> Cmd {
         let key = self.key;
         let range = (self.position, self.position + self.count - 1);
@@ -140,9 +214,9 @@ impl Pages<'_, '_> {
         }
     }
 
-    pub async fn next(&mut self) -> Result<Option<Vec<Member>>> {
+    async fn next(&mut self) -> Result<Option<Vec<Member>>> {
         let Some(cursor) = self.cursor.take() else { return Ok(None) };
-        let Side { job, server, is_source } = self.side;
+        let ServerSide { job, server, is_source } = self.side;
         let reply = loop {
             match server.query(self.key, self.command(&cursor)).await {
                 // Rivermark refuses a reply that is too large.

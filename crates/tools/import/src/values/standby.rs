@@ -1,14 +1,13 @@
 //! The values of a standby. It may be promoted at any moment, so a value is read and written in one step if it fits a command.
 
-use redis::{Value, cmd};
+use redis::Value;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
 use super::read::Side;
 use super::write;
 use crate::fault::{Fault, Result};
-use crate::job::saved::Section;
-use crate::job::{Job, Writer};
-use crate::model::{Key, bytes, integer, text};
+use crate::job::Writer;
+use crate::model::{bytes, integer, text};
 use crate::read;
 use crate::server::Server;
 
@@ -47,7 +46,7 @@ async fn dump_and_restore(writer: &Writer<'_>, source: &Server) -> Result<bool> 
 
 async fn copy_in_pages(writer: &Writer<'_>) -> Result<bool> {
     let Writer { job, key, .. } = *writer;
-    let (source, _permit) = Side::source(job)?.load(key).await?;
+    let (source, _permit) = Side::source(job).load(key).await?;
     let Some(source) = source.value() else { return Ok(false) };
     let (target, _permit) = Side::target(job).load(key).await?;
     if target.value().is_some_and(|target| source.difference(target).is_none()) {
@@ -60,28 +59,4 @@ async fn copy_in_pages(writer: &Writer<'_>) -> Result<bool> {
     }
     write::value(writer, source, target.value()).await?;
     Ok(true)
-}
-
-/// Saves the target's value, as the commands that create it, unless the source has all of it.
-pub(crate) async fn save(job: &Job<'_>, key: &Key) -> Result<()> {
-    let (source, _permit) = Side::source(job)?.load(key).await?;
-    let (target, _permit) = Side::target(job).load(key).await?;
-    let Some(target) =
-        target.value().filter(|target| source.value().is_none_or(|source| !target.is_part_of(source)))
-    else {
-        return Ok(());
-    };
-    // The commands of values in different databases alternate in the file.
-    let select = cmd("SELECT").arg(key.database).get_packed_command();
-    let append = |command: redis::Cmd| {
-        job.saved.write(Section::Values, &[&select[..], &command.get_packed_command()].concat(), 0)
-    };
-    append(key.command("DEL"))?;
-    let mut pages = Side::target(job).pages(key, target.kind);
-    while let Some(page) = pages.next().await? {
-        if !page.is_empty() {
-            append(write::addition(key, target.kind, &page))?;
-        }
-    }
-    job.saved.write(Section::Values, &[], 1)
 }

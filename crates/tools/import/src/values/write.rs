@@ -39,7 +39,7 @@ async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>
     let mut delete = kept.is_none().then(|| key.command("DEL"));
     // The source may have changed since it was compared.
     let mut seen = Contents::new(kind, source.deadline);
-    let mut pages = Side::source(job)?.pages(key, kind);
+    let mut pages = Side::source(job).pages(key, kind)?;
     while let Some(page) = pages.next().await? {
         let is_missing = |member: &&Member| kept.is_none_or(|kept| !kept.has(member.hash));
         let missing: Vec<Member> = page.iter().filter(is_missing).cloned().collect();
@@ -66,7 +66,7 @@ async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>
 
 /// Removes the members of `kept` that `source` lacks. They are listed first, because a removal shifts the ranks of later pages.
 async fn remove(writer: &Writer<'_>, removal: &str, kept: &Contents, source: &Contents) -> Result<()> {
-    let mut pages = Side::target(writer.job).pages(writer.key, kept.kind);
+    let mut pages = Side::target(writer.job).pages(writer.key, kept.kind)?;
     let mut surplus = Vec::new();
     while let Some(page) = pages.next().await? {
         let gone = page.into_iter().filter(|member| kept.has(member.hash) && !source.has(member.hash));

@@ -167,8 +167,8 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("renamenx", "Like RENAME."),
     (
         "restore",
-        "Accepts what was dumped here, and streams that were dumped by Redis 5.0 or later, or by Valkey. Their dumps of \
-         other types are refused. IDLETIME and FREQ are checked, because tools that copy keys send them, but they have no \
+        "Accepts what was dumped here, and streams and values that were dumped by Redis 5.0 or later, or by Valkey. Hashes \
+         whose fields expire are refused. IDLETIME and FREQ are checked, because tools that copy keys send them, but they have no \
          effect: nothing is evicted here.",
     ),
     ("restore-asking", "Like RESTORE."),

@@ -74,7 +74,7 @@ impl Standby<'_> {
         let mut keys = position.blocking_values;
         keys.retain(|key| job.arguments.selects(&key.name.0));
         for key in &keys {
-            job.with_retries(async || values::standby::save(job, key).await).await?;
+            job.with_retries(async || values::save(job, key).await).await?;
         }
         if !keys.is_empty() {
             self.delete_saved(&keys, &mut Contents::new()).await?;
@@ -130,7 +130,7 @@ impl Standby<'_> {
     async fn save_key(&self, key: &Key, at_source: Content) -> Result<bool> {
         let job = self.job;
         let Some(target) = read::stream(&job.target, key).await? else {
-            return Box::pin(values::standby::save(job, key)).await.map(|()| true);
+            return Box::pin(values::save(job, key)).await.map(|()| true);
         };
         let source = job.source_stream(key).await?;
         let complete_at = self.failover_time();
