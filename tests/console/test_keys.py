@@ -103,10 +103,11 @@ def test_queues_and_scripts_need_their_permissions(nodes: Nodes, db: Redis) -> N
     listing = ann.ask("v1/queues").json
     assert [row["key"] for row in listing["rows"]] == ["ann:jobs"] and listing["totals"]["length"] == 100
     assert bob.ask("v1/queues").json["rows"] == []
-    assert [ann.ask(path).status for path in [f"script?sha1={sha1}", "v1/preview?do=delete-value&name=ann:jobs"]] == [
-        403,
-        403,
-    ]
+    assert ann.ask("v1/preview?do=delete-value&name=ann:jobs").status == 403
+    browsing = nodes.visitor()
+    browsing.log_in("ann")
+    refused = browsing.ask(f"script?sha1={sha1}")
+    assert refused.status == 403 and "secret" not in refused.text
 
 
 def test_an_aborted_script_links_to_its_source(page: Browser, nodes: Nodes, db: Redis) -> None:
@@ -121,7 +122,7 @@ def test_an_aborted_script_links_to_its_source(page: Browser, nodes: Nodes, db: 
         assert page.texts("main img") == []
         page.inspect("script")
     finally:
-        for node in (1, 2, 3):
+        for node in range(3):
             nodes.connect(node).config_resetstat()
 
 

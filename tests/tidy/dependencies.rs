@@ -112,7 +112,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("types", &["bytes", "chrono", "crc", "memchr", "thiserror"]),
     ("rdb", &["crc", "itoa", "thiserror"]),
     ("commands", &["bytes", "serde", "serde_json", "thiserror"]),
-    ("stream", &["bytes", "inline-array", "rustc_apfloat", "thiserror"]),
+    ("stream", &["bytes", "either", "inline-array", "rustc_apfloat", "thiserror"]),
     ("cluster", &["bytes", "crc", "thiserror"]),
     ("router", &["thiserror"]),
     ("protocol", &["bytes", "itoa", "sha1", "thiserror"]),

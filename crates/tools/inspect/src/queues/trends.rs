@@ -1,4 +1,4 @@
-//! Turns successive looks at the lists of a node's replicas into rates, and notices when nobody takes from a queue.
+//! Derives rates from successive looks at the lists of a node's replicas, and notices when nobody takes from a queue.
 //!
 //! It also remembers which lists were popped, because a replica forgets that when it restarts or when a list moves to another shard.
 
