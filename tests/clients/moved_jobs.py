@@ -64,6 +64,7 @@ if __name__ == "__main__":
     library, url, *words = sys.argv[1:]
     first, end, delay = map(int, words or "000")
     if library == "bullmq":
-        asyncio.run(use_bullmq(url, range(first, end), delay))
+        # Its worker blocks for longer than redis-py's default timeout.
+        asyncio.run(use_bullmq(f"{url}?socket_timeout=60", range(first, end), delay))
     else:
         {"celery": use_celery, "rq": use_rq}[library](url, range(first, end), delay)

@@ -440,7 +440,7 @@ impl Cluster {
         assert!(self.poll_until(condition), "timed out waiting until: {what}");
     }
 
-    fn poll_until(&self, mut condition: impl FnMut(&Self) -> bool) -> bool {
+    pub fn poll_until(&self, mut condition: impl FnMut(&Self) -> bool) -> bool {
         let deadline = Instant::now() + Duration::from_secs(30);
         while !condition(self) {
             if Instant::now() >= deadline {

@@ -130,7 +130,7 @@ fn foreign_values_are_overwritten_only_on_request_and_not_after_the_switch() {
     import(&old, &new, "--values --dry-run --replace").exits_with(1, &["Would replace 2 values"]);
     import(&old, &new, "--values").exits_with(1, &[&named[..], &["3 of 9 values"]].concat());
     assert!(are_copied(&mut old, &mut new, LARGE) && new.text("GET text") == "mine");
-    import(&old, &new, "--values --replace").exits_with(1, &["1 of 9 values", "or were only there: 2."]);
+    import(&old, &new, "--values --replace").exits_with(1, &["1 of 9 values", "differed at the target: 2."]);
     assert!(are_copied(&mut old, &mut new, "text hash") && new.text("GET list") == "mine");
 
     new.run("XADD s 2-0 f v; SET text newer; SREM large-set m1");
@@ -159,8 +159,8 @@ fn values_that_only_the_target_has_are_saved_and_deleted_on_request() {
     import(&old, &new, &format!("{options} --prune --save {}", saved.display()))
         .exits_with(0, &["Deleted 3 values that only the target had", "Start producers"]);
     assert_eq!([new.number("DBSIZE"), new.number("EXISTS other q:count")], [2, 2]);
-    let saved = std::fs::read_to_string(saved).expect("the file was written");
-    assert!(["q:jobs", "q:later", r#""q:job""#].iter().all(|key| saved.contains(key)), "{saved}");
+    let saved = std::fs::read_to_string(saved.with_added_extension("values")).expect("the file was written");
+    assert!(["q:jobs", "q:later", "q:job\r\n"].iter().all(|key| saved.contains(key)), "{saved}");
 }
 
 #[test]

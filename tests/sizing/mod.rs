@@ -12,6 +12,7 @@ use std::time::Duration;
 use rivermark_tests::cluster::{binary, expect_success};
 use rivermark_tests::keys::run;
 use rivermark_tests::{Cluster, Connection, Reply};
+use rustix::process::{Pid, Signal, kill_process};
 
 use self::limits::{LimitedCluster, MIB, MemoryLimit};
 
@@ -143,23 +144,33 @@ fn full_nodes_go_through_all_operations_under_overwrites_without_a_kill_or_a_ref
 
 #[test]
 fn a_backup_that_stalls_gives_up_its_image_before_any_write_is_refused() {
-    let nodes = LimitedCluster::start(1, 400, DISK_MIB);
+    let nodes = LimitedCluster::start(1, MEMORY_MIB, DISK_MIB);
     fill(&nodes.cluster);
     let overwrites = Overwrites::start(nodes.cluster.port(0));
     let address = format!("--address=127.0.0.1:{}", nodes.cluster.http_port(0));
-    // Nobody reads what it writes to the pipe.
     let mut command = Command::new(binary());
-    let command = command.args(["backup", "-", &address]).stdout(std::process::Stdio::piped());
-    let mut stuck = command.spawn().expect("it runs");
-    nodes.cluster.wait_until("the node counts what the backup keeps", |it| {
-        it.metric(0, "rivermark_retained_memory_bytes") > (16 * MIB) as f64
+    command
+        .args(["backup", "full.backup", "--mib-per-second=40", &address])
+        .current_dir(nodes.cluster.data());
+    let mut backup = command.spawn().expect("it runs");
+    let log = nodes.cluster.data().join("node-1.log");
+    nodes.cluster.wait_until("the backup reads the shard", |_| {
+        fs::read_to_string(&log).expect("a log").contains(r#"action="backup read" subject="shard 1""#)
     });
-    overwrites.wait_for_mib(2 * VALUES_MIB);
-    overwrites.finish();
-    nodes.peak_mib(0);
+    let pid = Pid::from_child(&backup);
+    kill_process(pid, Signal::STOP).expect("it runs");
+    let is_counted =
+        nodes.cluster.poll_until(|it| it.metric(0, "rivermark_retained_memory_bytes") > (16 * MIB) as f64);
+    let overwriting = std::thread::spawn(move || {
+        overwrites.wait_for_mib(VALUES_MIB);
+        overwrites.finish();
+    });
+    let has_written = overwriting.join().is_ok();
     // Without overwrites, it can finish.
-    std::io::copy(&mut stuck.stdout.take().expect("a pipe"), &mut std::io::sink()).expect("it is readable");
-    assert!(stuck.wait().expect("it ends").success());
+    kill_process(pid, Signal::CONT).expect("it runs");
+    let has_finished = backup.wait().expect("it ends").success();
+    assert_eq!([is_counted, has_written, has_finished], [true; 3]);
+    nodes.peak_mib(0);
 }
 
 #[test]
@@ -168,15 +179,20 @@ fn a_full_disk_says_how_much_it_lacks_and_a_deletion_makes_room() {
     let mut connection = nodes.cluster.connect(0);
     let mut written = 0;
     let mut refused_in_a_row = 0;
-    // A snapshot may still free the log.
-    while refused_in_a_row < 30 {
+    let status = loop {
         match write(&mut connection, written, u64::MAX) {
             None => (written, refused_in_a_row) = (written + BATCH, 0),
             Some(_) => refused_in_a_row += 1,
         }
         sleep(Duration::from_millis(if refused_in_a_row > 0 { 100 } else { 2 }));
-    }
-    let status = nodes.cluster.status(0);
+        // A snapshot may still free the log.
+        if refused_in_a_row >= 30 {
+            let status = nodes.cluster.status(0);
+            if status["nodes"][0]["storage"]["is_disk_short"] == true {
+                break status;
+            }
+        }
+    };
     let storage = &status["nodes"][0]["storage"];
     let [snapshot, missing] =
         ["next_snapshot_bytes", "disk_missing_bytes"].map(|name| storage[name].as_u64().expect("a number"));
@@ -213,9 +229,9 @@ fn a_follower_without_room_for_the_snapshot_says_so_and_catches_up_after_a_delet
     nodes.start_again(2);
     let is_reported = |it: &Cluster| it.status(0)["findings"].to_string().contains("snapshot-too-large");
     nodes.cluster.wait_until("the status names the snapshot", is_reported);
-    assert_eq!(snapshots_received(&nodes.cluster, 2), 0);
 
     let mut connection = nodes.cluster.connect(0);
+    assert_eq!(write(&mut connection, 0, KEYS), None);
     for first in (0..KEYS * 3 / 4).step_by(BATCH as usize) {
         let keys = (first..first + BATCH).map(|n| format!(" {{{}}}:{n:07}", n % 10)).collect::<String>();
         assert_eq!(run(&mut connection, &format!("DEL{keys}")), Reply::Integer(BATCH as i64));

@@ -203,6 +203,9 @@ pub struct ShardSize {
     /// The predicted size of a snapshot that is taken now; zero if the nodes do not report it.
     #[serde(default)]
     pub next_snapshot_bytes: u64,
+    /// The part of `disk_bytes` that is the log; zero if the nodes do not report it.
+    #[serde(default)]
+    pub log_bytes: u64,
 }
 
 /// One replica. The numbers are absent if its node did not answer.

@@ -179,7 +179,10 @@ impl<'a> Scheduler<'a> {
 
     /// Both shards rewrite the files that they share. The space is reserved for this source if it has room.
     fn has_room_to_split(&mut self, source: &Shard) -> bool {
-        let more = Size { disk: self.statistics.shard(source.id).size.disk, ..Size::default() };
+        let shard = self.statistics.shard(source.id);
+        // The log is not copied, and under a steady load it takes much of the room that is left.
+        let more =
+            Size { disk: shard.size.disk.saturating_sub(shard.log).max(shard.snapshot), ..Size::default() };
         let blocker = source.replicas.iter().find_map(|node| {
             let known = self.statistics.nodes.get(node)?;
             let limit = Size { disk: known.limit.disk, ..Size::UNLIMITED };

@@ -90,6 +90,8 @@ pub struct ShardStatistics {
     pub size: Size,
     /// The size of its next snapshot.
     pub snapshot: u64,
+    /// The part of its size on disk that is the log.
+    pub log: u64,
     pub has_leader: bool,
     /// Whether its committed membership is one voter on each node that the topology places it on.
     pub is_settled: bool,
@@ -123,6 +125,7 @@ impl Statistics {
         static UNKNOWN: ShardStatistics = ShardStatistics {
             size: Size { stored: 0, memory: 0, disk: 0 },
             snapshot: 0,
+            log: 0,
             has_leader: false,
             is_settled: false,
             incoming: BTreeMap::new(),

@@ -31,6 +31,8 @@ struct Model {
     bytes: BTreeMap<u32, u64>,
     disk_limit: u64,
     snapshot_room: u64,
+    /// How much of each shard's bytes is its log.
+    log_bytes: u64,
     moves: usize,
     migrations: usize,
     rounds: usize,
@@ -64,6 +66,7 @@ impl Model {
             bytes: Default::default(),
             disk_limit: u64::MAX,
             snapshot_room: u64::MAX,
+            log_bytes: 0,
             moves: 0,
             migrations: 0,
             rounds: 0,
@@ -102,7 +105,8 @@ impl Model {
             let bytes = self.bytes.get(&shard.get()).copied().unwrap_or(0);
             let statistics = ShardStatistics {
                 is_time_ahead: false,
-                snapshot: bytes,
+                snapshot: bytes.saturating_sub(self.log_bytes),
+                log: self.log_bytes,
                 size: Size { stored: bytes, memory: 0, disk: bytes },
                 has_leader: voters.difference(&self.down).count() * 2 > voters.len(),
                 is_settled: placed == *voters,
@@ -492,6 +496,8 @@ fn a_split_waits_for_its_nodes_and_for_disk_space_and_survives_the_replacement_o
         (model.plan().steps, model.plan().blockers),
         (Vec::new(), [Blocker::NoRoomToSplit(ShardId::new(1), id(2))].into())
     );
+    model.log_bytes = 2 * GIB;
+    assert_eq!(model.plan().blockers, [].into(), "the log is not copied");
     model.disk_limit = u64::MAX;
     model.down = [id(3)].into();
     assert_eq!(

@@ -79,6 +79,9 @@ impl Leaderless {
     }
 }
 
+/// What docs/deployment.md asks for the log.
+const LEAST_LOG_BYTES: u64 = 384 << 20;
+
 fn of_node(node: &NodeStatus) -> NodeStatistics {
     let usage = node.usage;
     let storage = node.storage.unwrap_or_default();
@@ -86,7 +89,8 @@ fn of_node(node: &NodeStatus) -> NodeStatistics {
         stored: usage.map_or(0, |of| of.stored_bytes),
         // A node gives up the memory of entries when it needs it.
         memory: usage.map_or(0, |of| of.memory_resident_bytes.saturating_sub(storage.history_memory_bytes)),
-        disk: storage.disk_used_bytes,
+        // The log grows beyond its least size only while the disk has room.
+        disk: storage.disk_used_bytes.saturating_sub(storage.log_bytes.saturating_sub(LEAST_LOG_BYTES)),
     };
     let limit = Size {
         stored: usage.and_then(|of| of.maxmemory_bytes).unwrap_or(u64::MAX),
@@ -131,6 +135,7 @@ fn of_shard(shard: &ShardStatus) -> ShardStatistics {
     ShardStatistics {
         size,
         snapshot: shard.size.map_or(0, |of| of.next_snapshot_bytes),
+        log: shard.size.map_or(0, |of| of.log_bytes),
         is_time_ahead: shard.time_ahead_ms > TIME_AHEAD_MAX_MS,
         has_leader: shard.leader.is_some(),
         is_settled: shard.leader.is_some() && follows_topology && is_membership_settled(shard),

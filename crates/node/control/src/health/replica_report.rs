@@ -14,7 +14,7 @@ fn is_full(machine: &Machine) -> bool {
     machine.bounds().bytes_max.is_some_and(|max| machine.memory_bytes() as u64 > max)
 }
 
-fn size_of(replica: &Replica) -> wire::ReplicaSize {
+fn size_of(replica: &Replica, log_bytes: u64) -> wire::ReplicaSize {
     let of = replica.with_machine(Machine::footprint);
     let in_history = if of.has_history { of.cold + of.fresh } else { 0 };
     wire::ReplicaSize {
@@ -22,6 +22,7 @@ fn size_of(replica: &Replica) -> wire::ReplicaSize {
         memory_bytes: of.stored.saturating_sub(in_history),
         disk_bytes: replica.disk_bytes(),
         next_snapshot_bytes: replica.next_snapshot_bytes(),
+        log_bytes,
     }
 }
 
@@ -81,7 +82,7 @@ pub(super) fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>)
         version: running.map(|replica| replica.with_machine(Machine::version)),
         purged_attach: status.purged_attach,
         time_ahead_ms: running.map_or(0, Replica::time_ahead_ms),
-        size: running.map(size_of),
+        size: running.map(|replica| size_of(replica, status.log_bytes)),
         values: running.map(|replica| replica.with_machine(value_totals)).unwrap_or_default(),
         waiting_dead_letters: running
             .map(|replica| replica.with_machine(waiting_dead_letters))

@@ -71,6 +71,7 @@ fn shard_status(
             memory_bytes: size.memory_bytes,
             disk_bytes: size.disk_bytes,
             next_snapshot_bytes: size.next_snapshot_bytes,
+            log_bytes: size.log_bytes,
         }),
         members,
         state,

@@ -120,6 +120,7 @@ impl DiskLimit {
             },
             is_disk_short: is_short,
             next_snapshot_bytes: usage.next_snapshot_bytes,
+            log_bytes: usage.log_bytes,
             snapshot_room_bytes: (usage.available_bytes != u64::MAX)
                 .then(|| SpaceBudget::largest_within(usage.available_bytes + usage.transient_bytes)),
             disk_missing_bytes: if is_short {

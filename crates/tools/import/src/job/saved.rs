@@ -146,7 +146,7 @@ impl SavedFiles {
                     counted(file.items, "entry")
                 ),
                 Section::Values => format!(
-                    "Saved the values and libraries that differed at the target, or were only there: {}. To look at them, load them into an empty server: redis-cli --pipe < {path}",
+                    "Saved the values and libraries that differed at the target: {}. To look at them, load them into an empty server: redis-cli --pipe < {path}",
                     human::count(file.items)
                 ),
                 Section::Groups => format!(
