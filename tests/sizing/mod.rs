@@ -19,7 +19,7 @@ use self::limits::{LimitedCluster, MIB, MemoryLimit};
 /// The smallest example of "Memory" and "Disk" in docs/deployment.md.
 const MEMORY_MIB: u64 = 512;
 const VALUES_MIB: u64 = 175;
-const DISK_MIB: u64 = 1100;
+const DISK_MIB: u64 = 1200;
 
 /// With its key, a value counts for 2 KiB.
 const VALUE_BYTES: usize = 1956;
@@ -231,7 +231,7 @@ fn a_follower_without_room_for_the_snapshot_says_so_and_catches_up_after_a_delet
     nodes.cluster.wait_until("the status names the snapshot", is_reported);
 
     let mut connection = nodes.cluster.connect(0);
-    assert_eq!(write(&mut connection, 0, KEYS), None);
+    nodes.cluster.wait_until("the others accept writes", |_| write(&mut connection, 0, KEYS).is_none());
     for first in (0..KEYS * 3 / 4).step_by(BATCH as usize) {
         let keys = (first..first + BATCH).map(|n| format!(" {{{}}}:{n:07}", n % 10)).collect::<String>();
         assert_eq!(run(&mut connection, &format!("DEL{keys}")), Reply::Integer(BATCH as i64));

@@ -496,7 +496,8 @@ fn a_split_waits_for_its_nodes_and_for_disk_space_and_survives_the_replacement_o
         (model.plan().steps, model.plan().blockers),
         (Vec::new(), [Blocker::NoRoomToSplit(ShardId::new(1), id(2))].into())
     );
-    model.log_bytes = 2 * GIB;
+    model.bytes = [(1, 5 * GIB)].into();
+    model.log_bytes = 3 * GIB;
     assert_eq!(model.plan().blockers, [].into(), "the log is not copied");
     model.disk_limit = u64::MAX;
     model.down = [id(3)].into();

@@ -145,7 +145,10 @@ impl Policy {
         // A snapshot writes the fresh blobs, and small writes to many streams make far more fresh than they add to the log.
         let for_fresh = (footprint.fresh / 2).min(self.log_bytes.saturating_mul(LEAST_FACTOR_MAX));
         let due = due_bytes(self.log_bytes, last_bytes, self.node);
-        if uncovered >= due.max(for_fresh) || garbage >= due.max(footprint.fresh) || self.pins_others(log) {
+        if uncovered >= due.max(for_fresh)
+            || garbage >= due.max(footprint.fresh)
+            || self.pins_others(log, pressure)
+        {
             return true;
         }
         // The log has taken half of its room. The other half is for the writes that arrive while the snapshot is written.
@@ -179,8 +182,11 @@ impl Policy {
         is_worthwhile && (log.is_idle || (is_disk_short && frees_disk))
     }
 
-    fn pins_others(self, log: &LogStats) -> bool {
-        log.pinned >= self.log_bytes.saturating_mul(PINNED_FACTOR) && log.bytes < log.pinned / PINNED_FACTOR
+    /// A quiet shard, such as that of the metadata, must not keep more of the others' segments than the disk has room left.
+    fn pins_others(self, log: &LogStats, pressure: &SnapshotPressure) -> bool {
+        let affordable = pressure.disk_room.max(pressure.last_bytes).max(self.log_bytes);
+        log.pinned >= self.log_bytes.saturating_mul(PINNED_FACTOR).min(affordable)
+            && log.bytes < log.pinned / PINNED_FACTOR
     }
 
     /// Returns the last index that may be purged: the end of the snapshot, minus a tail from which followers that were
@@ -188,7 +194,7 @@ impl Policy {
     /// on a disk that is short of space.
     fn purge_upto(self, log: &LogStats, pressure: &SnapshotPressure) -> Option<u64> {
         let snapshot = log.snapshot.filter(|snapshot| *snapshot >= log.first)?;
-        if self.pins_others(log)
+        if self.pins_others(log, pressure)
             || (log.is_idle && log.pinned > pressure.last_bytes)
             || (pressure.is_disk_short && log.pinned > 0)
         {
@@ -368,6 +374,15 @@ mod tests {
         let refused = LogStats { follower_lacks_room: true, ..log_of(1) };
         let is_due = |next_bytes| POLICY.is_due(&refused, &SnapshotPressure { next_bytes, ..large });
         assert_eq!([990_000, 980_000].map(is_due), [false, true]);
+    }
+
+    #[test]
+    fn a_quiet_shard_releases_the_segments_of_others_before_they_fill_the_disk() {
+        let log = LogStats { pinned: 20_000, ..log_of(1) };
+        let is_due = |(last_bytes, disk_room)| {
+            POLICY.is_due(&log, &SnapshotPressure { disk_room, ..pressure(1_000_000, last_bytes, 0) })
+        };
+        assert_eq!([(10, 20_001), (10, 20_000), (30_000, 20_000)].map(is_due), [false, true, false]);
     }
 
     #[test]
