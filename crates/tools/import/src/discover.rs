@@ -17,7 +17,7 @@ use crate::model::{Key, Name, TEMPORARY_SUFFIX, bytes, list, tuple};
 use crate::read;
 use crate::server::{NodeDatabase, Server};
 use crate::source::{Live, Source};
-use crate::values::contents::Kind;
+use crate::values::contents::{Kind, QUEUE_KINDS};
 
 const KEYS_PER_PAGE: usize = 1000;
 const STREAMS: Option<&str> = Some("stream");
@@ -45,7 +45,7 @@ pub(crate) async fn inventory(job: &Job<'_>) -> anyhow::Result<Inventory> {
 async fn unselected_queues(job: &Job<'_>, live: &Live) -> Result<BTreeSet<Key>> {
     let mut found = BTreeSet::new();
     for node_db in live.node_dbs().await?.iter().filter(|node_db| job.databases.selects(node_db.1)) {
-        for kind in Kind::OF_QUEUES {
+        for kind in QUEUE_KINDS {
             let collect = async |keys: Vec<Key>| {
                 found.extend(keys.into_iter().filter(|key| !job.arguments.mentions(&key.name.0)));
                 Ok(())
@@ -107,7 +107,7 @@ async fn take_inventory(job: &Job<'_>, live: &Live) -> Result<Inventory> {
             match kind.as_str() {
                 "stream" => drop(found.borrow_mut().streams.insert(key)),
                 "none" => {}
-                other if job.copies_values() && Kind::named(other).is_some() => {
+                other if job.copies_values() && Kind::from_name(other.as_bytes()).is_some() => {
                     found.borrow_mut().values.insert(key);
                 }
                 other => found.borrow_mut().add_other(key, other),
@@ -162,12 +162,12 @@ pub(crate) async fn values(job: &Job<'_>) -> Result<BTreeSet<Key>> {
 pub(crate) async fn queues(job: &Job<'_>, live: &Live) -> Result<Option<BTreeSet<Key>>> {
     let mut node_dbs = live.node_dbs().await?;
     node_dbs.retain(|node_db| job.databases.selects(node_db.1));
-    let scans = Kind::OF_QUEUES.map(|kind| scan_keys(job, &live.server, &node_dbs, Some(kind.name())));
+    let scans = QUEUE_KINDS.map(|kind| scan_keys(job, &live.server, &node_dbs, Some(kind.name())));
     Ok(if_supported(try_join_all(scans).await)?.map(|found| found.into_iter().flatten().collect()))
 }
 
 pub(crate) async fn queues_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
-    let scans = Kind::OF_QUEUES.map(|kind| keys_of_target(job, Some(kind.name())));
+    let scans = QUEUE_KINDS.map(|kind| keys_of_target(job, Some(kind.name())));
     Ok(try_join_all(scans).await?.into_iter().flatten().collect())
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::Key;
 use crate::progress::counted;
-use crate::values::contents::Kind;
+use crate::values::contents::{Kind, QUEUE_KINDS};
 
 #[derive(Clone, Default)]
 pub(crate) struct Inventory {
@@ -28,7 +28,7 @@ pub(crate) struct Inventory {
 
 impl Inventory {
     pub fn add_other(&mut self, key: Key, kind: &str) {
-        if Kind::OF_QUEUES.iter().any(|it| it.name() == kind) {
+        if QUEUE_KINDS.iter().any(|it| it.name() == kind) {
             self.queues.insert(key.clone());
         }
         match self.other_types.get_mut(kind) {
@@ -41,7 +41,8 @@ impl Inventory {
         let types = self.other_types.iter().map(|(kind, (count, example))| {
             format!("{} of type {}, such as {example}", counted(*count, "key"), kind.escape_debug())
         });
-        let of_values = self.other_types.iter().filter(|(kind, _)| Kind::named(kind).is_some());
+        let of_values =
+            self.other_types.iter().filter(|(kind, _)| Kind::from_name(kind.as_bytes()).is_some());
         let values = Some(of_values.map(|(_, (count, _))| count).sum()).filter(|count| *count > 0);
         let values = values
             .map(|count| format!("that includes {}. To copy values, add --values", counted(count, "value")));

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use redis::Value;
+pub(crate) use rivermark_commands::value::ValueType as Kind;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX};
 
 use crate::fault::{Fault, Result};
@@ -15,36 +16,8 @@ pub(super) const SMALL_VALUE_BYTES: usize = 64 * 1024;
 /// Rivermark adds 1 KiB to the size of a request. The rest is for the other arguments of a transaction, besides its keys.
 const REQUEST_OVERHEAD: usize = 1280;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Kind {
-    String,
-    Hash,
-    Set,
-    SortedSet,
-    List,
-}
-
-impl Kind {
-    /// The types in which job queues keep their waiting and their delayed jobs.
-    pub const OF_QUEUES: [Self; 2] = [Self::List, Self::SortedSet];
-
-    /// From the reply to TYPE.
-    pub fn named(name: &str) -> Option<Self> {
-        [Self::String, Self::Hash, Self::Set, Self::SortedSet, Self::List]
-            .into_iter()
-            .find(|kind| kind.name() == name)
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::Hash => "hash",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-            Self::List => "list",
-        }
-    }
-}
+/// The types in which job queues keep their waiting and their delayed jobs.
+pub(crate) const QUEUE_KINDS: [Kind; 2] = [Kind::List, Kind::SortedSet];
 
 /// A string is one member.
 #[derive(Clone, Debug)]
@@ -151,7 +124,7 @@ impl Contents {
     /// Does not cover the deadline, which is only known approximately.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (self.kind, &self.hashes).hash(&mut hasher);
+        (self.kind.name(), &self.hashes).hash(&mut hasher);
         hasher.finish()
     }
 

@@ -1,6 +1,6 @@
 //! What to do about one key, as a function of what both sides hold and what this run has written.
 
-use super::contents::{Contents, Found, Kind};
+use super::contents::{Contents, Found, Kind, QUEUE_KINDS};
 use crate::model::ApproxTime;
 use crate::plan::Conflict;
 use crate::source::Epoch;
@@ -75,7 +75,7 @@ pub(super) fn step(
         Found::Nothing
             if !now.is_standby
                 && owned.is_some_and(|owned| owned.must_exist())
-                && Kind::OF_QUEUES.contains(&source.kind) =>
+                && QUEUE_KINDS.contains(&source.kind) =>
         {
             return Step::LeaveAlone(Conflict::Changed);
         }

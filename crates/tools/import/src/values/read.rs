@@ -124,7 +124,7 @@ impl<'a> ServerSide<'a> {
         let ([kind, time_to_live], now, size) = self.describe(key).await?;
         let name = text(kind)?;
         let time_to_live = integer(time_to_live)?;
-        let Some(kind) = Kind::named(&name).filter(|_| time_to_live != -2) else {
+        let Some(kind) = Kind::from_name(name.as_bytes()).filter(|_| time_to_live != -2) else {
             return Ok((
                 if time_to_live == -2 || name == "none" { Found::Nothing } else { Found::OtherType },
                 None,
