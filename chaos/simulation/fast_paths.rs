@@ -2,6 +2,7 @@
 //! entry, and readers of the same entries. They are alone on their streams, so they know every reply.
 
 pub mod assumptions;
+pub mod blocked;
 pub mod late_replies;
 pub mod noack;
 pub mod pipelines;

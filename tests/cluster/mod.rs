@@ -2,6 +2,7 @@
 
 mod audit;
 mod blocking;
+mod capacity;
 mod clocks;
 mod corruption;
 mod cross_shard;
@@ -35,3 +36,4 @@ mod trims;
 pub(crate) mod upgrade;
 mod users;
 mod values;
+mod waiting_workers;

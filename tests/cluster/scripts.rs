@@ -102,6 +102,19 @@ fn slow_scripts_take_turns_with_other_clients_time_out_nobody_and_can_be_killed(
 }
 
 #[test]
+fn a_script_that_outlasts_election_timeouts_keeps_its_leader() {
+    let cluster = Cluster::start_with(3, 1, "script-timeout-ms = 10000");
+    cluster.wait_until_healthy();
+    let connection = &mut cluster.connect(0);
+    assert!(!run(connection, "EVAL return 0").is_error());
+    let terms = || Vec::from_iter((0..3).map(|node| cluster.metric(node, "rivermark_replica_term")));
+    let before = terms();
+    let reply = connection.command(&["EVAL", &slow(4.0, "return redis.call('INCR', 'runs')"), "0"]);
+    assert_eq!(reply.expect("a reply"), Reply::Integer(1));
+    assert_eq!(terms(), before);
+}
+
+#[test]
 fn the_messages_of_scripts_arrive_in_the_order_of_the_log_even_if_their_client_leaves() {
     const CALLS: usize = 100;
     let cluster = Cluster::start(3, 1);

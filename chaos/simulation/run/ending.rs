@@ -55,6 +55,7 @@ pub(super) async fn run_final_checks(
             refusals::check(shared.plan.spec).await?,
             fast_paths::late_replies::check(shared.plan.spec.nodes).await?,
             fast_paths::noack::check(shared.plan.spec.nodes).await?,
+            fast_paths::blocked::check(shared.plan.spec.nodes).await?,
             fast_paths::assumptions::check(shared.plan.spec).await.err().map(|error| format!("{error:#}")),
         ];
         shared.findings.borrow_mut().extend(found.into_iter().flatten());

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use bytes::Bytes;
+
+use crate::preflight::InFlight;
 use rivermark_types::{BlobRef, Roots, ShardId, Stamp, UnixMillis};
 
 use crate::batch::PartOutcome;
@@ -67,9 +69,19 @@ pub trait StateMachine: Tiered + Any + Send + Sync {
         None
     }
 
-    /// Counts the payloads and terms since the machine was first sent a script, and is 0 before that.
+    /// Stands for the payloads and terms since the machine was first sent a script, and is 0 before that.
     fn position(&self) -> u64 {
         0
+    }
+
+    /// Whether scripts may run behind payloads that are not committed, because the position tells whether those were.
+    fn can_run_ahead(&self) -> bool {
+        false
+    }
+
+    /// A copy as it will be once these payloads are applied, of which it may show the first already. `None` if that would take long.
+    fn fork_behind(&self, _earlier: &[InFlight], _blobs: &dyn Blobs) -> Option<Box<dyn StateMachine>> {
+        None
     }
 
     /// How many messages the log has had. It is the number of the next one.

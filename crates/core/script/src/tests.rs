@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 
 use rivermark_commands::command::{Bound, Caller};
 use rivermark_commands::script::{Extension, ScriptLimits};
-use rivermark_commands::{NoBlobs, PartBuilder, PartOutcome};
+use rivermark_commands::{InFlight, NoBlobs, PartBuilder, PartOutcome, StateMachine};
 use rivermark_types::limits::EXTENSION_WITHHELD_MS;
 use rivermark_types::{SLOT_COUNT, SessionId, Slot, UnixMillis, versions};
 
@@ -52,24 +52,34 @@ impl Leader {
         let machine = Machine::new(Default::default());
         let mut leader = Self { machine, runner, clock_us, kill_switch, kill_at_us, refusals };
         leader.commit(&[Command::Version(versions::LONG_SCRIPTS)]);
-        // The machine begins to count its position.
+        // The machine gets a position.
         leader.commit(&[call("")]);
         let fill = format!("for i = 1, {jobs} do redis.call('RPUSH', 'due', string.rep('j', 1000)) end");
         assert!(leader.run_with(&fill, |call| call.limits = CAPS).is_ok());
         leader
     }
 
-    fn commit(&mut self, commands: &[Command]) -> Vec<Outcome> {
+    /// The payload that the leader proposes behind these.
+    fn evaluate(&self, commands: &[Command], in_flight: &[&Bytes]) -> Bytes {
+        let earlier: Vec<_> =
+            in_flight.iter().map(|it| InFlight { payload: (*it).clone(), summary: None }).collect();
+        let machine = self.machine.fork_behind(&earlier, &NoBlobs).unwrap();
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         commands.iter().for_each(|command| part.push(command));
         let sent = Batch { stamp: UnixMillis::new(1000).into(), parts: vec![part.finish()] }.encode();
-        let logged =
-            self.runner.evaluate(&self.machine, &sent, &Unreadable::default(), &NoBlobs, &self.kill_switch);
-        let batch = Batch::decode(&logged.unwrap()).unwrap();
-        match self.machine.try_apply(&batch, &NoBlobs).unwrap().parts.remove(0) {
-            PartOutcome::Applied(outcomes) => outcomes,
-            other => panic!("{other:?}"),
+        self.runner.evaluate(&*machine, &sent, &Unreadable::default(), &NoBlobs, &self.kill_switch).unwrap()
+    }
+
+    /// `None` if the batch is void.
+    fn apply(&mut self, payload: &Bytes) -> Option<Vec<Outcome>> {
+        match self.machine.try_apply(&Batch::decode(payload).unwrap(), &NoBlobs).unwrap().parts.remove(0) {
+            PartOutcome::Applied(outcomes) => Some(outcomes),
+            _ => None,
         }
+    }
+
+    fn commit(&mut self, commands: &[Command]) -> Vec<Outcome> {
+        self.apply(&self.evaluate(commands, &[])).unwrap()
     }
 
     fn run(&mut self, source: &str) -> Result<String, Rejection> {
@@ -229,4 +239,23 @@ fn a_call_needs_its_source_only_until_the_leader_has_seen_it() {
     assert_eq!(leader.run_with("return 1", by_hash), Err(Rejection::SourceMissing));
     assert_eq!(leader.run("return 1").unwrap(), ":1");
     assert_eq!(leader.run_with("return 1", by_hash).unwrap(), ":1");
+}
+
+#[test]
+fn scripts_behind_batches_in_flight_hold_only_behind_those_very_batches() {
+    let add = |amount: u32| [call(&format!("return tostring(redis.call('INCRBY', 'count', {amount}))"))];
+    let mut leader = Leader::with_backlog(1);
+    let first = leader.evaluate(&add(1), &[]);
+    let other = leader.evaluate(&add(100), &[]);
+    let second = leader.evaluate(&add(2), &[&first]);
+    let before = leader.machine.clone();
+
+    leader.apply(&first).unwrap();
+    let third = leader.evaluate(&add(4), &[&first, &second]);
+    let sums = [&second, &third].map(|payload| last_line(leader.apply(payload).unwrap().remove(0)).unwrap());
+    assert_eq!(sums, ["3", "7"]);
+
+    leader.machine = before;
+    leader.apply(&other).unwrap();
+    assert_eq!([&second, &third].map(|payload| leader.apply(payload)), [None, None]);
 }

@@ -14,6 +14,7 @@
 //! the changes after which the host may check blocked readers with [`crate::readiness`].
 
 pub(crate) mod decoded;
+mod position;
 pub mod scripts;
 mod tiered;
 
@@ -75,8 +76,10 @@ pub struct Machine {
     pub(crate) last_stamp: UnixMillis,
     /// See [`Stamp::epoch`].
     pub(crate) time_epoch: u32,
-    /// Counts the batches and terms since the shard's first script, and is 0 before that. See [`crate::scripts`].
+    /// Stands for the batches and terms since the shard's first script, and is 0 before that. See [`crate::scripts`].
     pub(crate) position: u64,
+    /// The fingerprint of the batch that led to this position. It is a hint for the leader, and not replicated state.
+    pub(crate) last_batch: u64,
     /// The last TIME that a script has got.
     pub(crate) script_time_us: u64,
     /// How many messages scripts and transactions have published.
@@ -118,6 +121,7 @@ impl Machine {
             last_stamp: UnixMillis::default(),
             time_epoch: 0,
             position: 0,
+            last_batch: 0,
             script_time_us: 0,
             published: 0,
             last_blob: BlobId::default(),
@@ -171,14 +175,8 @@ impl Machine {
             let parts = decoded.batch.parts.iter().map(resend).collect();
             return Ok(Applied { parts, effects: Vec::new(), tally: Tally::default() });
         }
-        self.advance_position();
+        self.advance_position(Some(decoded.batch));
         self.apply_with(decoded, blobs, &mut |_, _| unreachable!("a batch with a script is misplaced"))
-    }
-
-    pub(crate) fn advance_position(&mut self) {
-        if self.position > 0 {
-            self.position += 1;
-        }
     }
 
     pub(crate) fn apply_with(

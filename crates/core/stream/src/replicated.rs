@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rivermark_commands::CachedOnly;
 use rivermark_commands::command::Settings;
 use rivermark_commands::{
-    Answer, Applied, ApplyError, Attempt, Batch, Blobs, DeferredDrop, Image, MachineKind, Pieces,
+    Answer, Applied, ApplyError, Attempt, Batch, Blobs, DeferredDrop, Image, InFlight, MachineKind, Pieces,
     PrefetchPlan, StateMachine,
 };
 use rivermark_types::limits::{LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX};
@@ -85,7 +85,7 @@ impl StateMachine for Machine {
     }
 
     fn begin_term(&mut self) {
-        self.advance_position();
+        self.advance_position(None);
         self.queues.begin_term(&self.keyspace);
         self.keyspace.terms.begin_term();
     }
@@ -122,6 +122,14 @@ impl StateMachine for Machine {
 
     fn position(&self) -> u64 {
         self.position
+    }
+
+    fn can_run_ahead(&self) -> bool {
+        self.has_chained_positions()
+    }
+
+    fn fork_behind(&self, earlier: &[InFlight], blobs: &dyn Blobs) -> Option<Box<dyn StateMachine>> {
+        Some(Box::new(self.behind(earlier, blobs)?))
     }
 
     fn published(&self) -> u64 {

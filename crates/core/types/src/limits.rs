@@ -33,6 +33,8 @@ pub const BATCH_COMMANDS_MAX: usize = 4096;
 pub const BATCH_BYTES_MAX: usize = BATCH_BYTES_TARGET + COMMAND_BYTES_MAX;
 /// How many batches of a shard may be proposed and not yet applied.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 8;
+/// The same for a shard that runs scripts. Its leader applies those batches to a copy of the machine before it runs the next scripts.
+pub const SCRIPT_BATCHES_IN_FLIGHT_MAX: usize = 4;
 
 /// A log entry that takes more steps than this is applied on a thread of its own. A step is the work for one entry or key.
 pub const LIGHT_STEPS_MAX: u64 = 16 * 1024;
@@ -72,6 +74,10 @@ pub const LINK_CHUNK_BYTES_MAX: usize = MIB;
 
 /// How long a group's entries are reserved for the blocked reader that they woke, unless it finishes earlier.
 pub const GRANT_MS_MAX: u64 = 1000;
+/// The blocked pops of one key that are woken and not served yet. An outage leaves the outcome of these unknown.
+pub const POPS_WOKEN_MAX: u64 = 256;
+/// How long a read that expects to block may wait at the leader before it makes its first attempt.
+pub const FIRST_ATTEMPT_DELAY_MS_MAX: u64 = 50;
 
 /// The most entries in a block, unless `stream-node-max-entries` says otherwise.
 pub const BLOCK_ENTRIES_DEFAULT: u32 = 100;

@@ -98,3 +98,5 @@ pub const LONG_SCRIPTS: u32 = 11;
 pub const LOGGED_MESSAGES: u32 = 11;
 /// Values count for less towards `maxmemory`, most of all collections of up to 128 members.
 pub const SMALLER_VALUES: u32 = 11;
+/// A machine's position is a hash of its batches, so that a leader can run scripts behind batches that are not committed.
+pub const CHAINED_POSITIONS: u32 = 11;

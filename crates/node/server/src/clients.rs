@@ -6,6 +6,7 @@
 pub mod access;
 pub(crate) mod connection_state;
 pub(crate) mod consumers;
+pub(crate) mod deferral;
 mod io_stats;
 pub(crate) mod monitors;
 pub(crate) mod pauses;
@@ -63,6 +64,7 @@ pub struct Client {
     pub reserved: Mutex<Option<reply_budget::Share>>,
     /// How long the current command has been blocked, in microseconds.
     waited_us: AtomicU64,
+    pub deferral: deferral::Deferral,
 }
 
 /// What CLIENT LIST shows of a connection, as of its last command.

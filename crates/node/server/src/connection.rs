@@ -735,7 +735,9 @@ impl Connection {
     /// Handles the end of input. Earlier requests are still answered, but nothing blocks on the client's behalf.
     fn input_closed(&self) -> Event {
         self.client.set_gone();
-        if self.client.is_blocked() { Event::End(CloseMode::Now) } else { Event::InputClosed }
+        // A read that has made no attempt yet finds out by itself whether it would have had to wait.
+        let waits = self.client.is_blocked() && !self.client.deferral.is_pending();
+        if waits { Event::End(CloseMode::Now) } else { Event::InputClosed }
     }
 
     /// A client that dies with unread replies resets its connection instead of closing it.

@@ -223,7 +223,7 @@ impl Replica {
             queue: Arc::clone(&self.proposals),
             stamps: Arc::clone(&self.stamps),
             leadership: self.leadership.clone(),
-            ticker: context.ticker,
+            heartbeats: context.ticker.heartbeats(),
             preflight: Preflight::new(
                 Arc::clone(&self.history),
                 Arc::clone(&self.cell),

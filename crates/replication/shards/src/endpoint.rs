@@ -102,7 +102,7 @@ pub enum WaitCondition {
     Group(GroupWait),
     /// A blocking pop: one of the keys holds a value of its type.
     /// The instant at which its client began to wait determines its position, also at a later leader.
-    Pop(PopWait, Instant),
+    Pop(PopWait, Instant, PopSource),
 }
 
 impl WaitCondition {
@@ -111,7 +111,7 @@ impl WaitCondition {
         match self {
             Self::Entries(_) => None,
             Self::Group(wait) => Some((QueueName::Group(wait.group.clone()), &wait.keys)),
-            Self::Pop(wait, _) => Some((QueueName::Elements(wait.kind), &wait.keys)),
+            Self::Pop(wait, ..) => Some((QueueName::Elements(wait.kind), &wait.keys)),
         }
     }
 }
@@ -127,6 +127,17 @@ pub enum QueueName {
 pub struct PopWait {
     pub keys: Vec<StreamKey>,
     pub kind: ValueType,
+}
+
+/// The router of a blocked pop, as its leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PopSource {
+    /// The leader's own node.
+    Local,
+    /// The node at the other end of the link with this number.
+    Link(u64),
+    /// A router of an earlier release, whose pops would race if they woke together.
+    Unordered,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,8 +158,8 @@ pub struct GroupWait {
 pub enum WaitEvent {
     /// The condition holds, or should once a submitted XADD is applied.
     /// The reader keeps its queue position until it is rearmed or dropped. A group's entries are
-    /// reserved for it during that time, but only briefly, and have about this many bytes.
-    Woken(usize),
+    /// reserved for it during that time, but only briefly.
+    Woken(Wakeup),
     /// Like `Woken`: the group of the stream with this index in the wait was removed. It may have been created again.
     GroupRemoved(u32),
     /// The wait has ended, because the node no longer leads the shard.
@@ -162,6 +173,24 @@ pub enum WaitEvent {
     NotUnderstood,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Wakeup {
+    /// About how much the reader of a group will get.
+    pub reply_bytes: usize,
+    /// Whether nothing was committed for the reader when its wait arrived.
+    pub had_to_wait: bool,
+    pub pop: Option<PopGrant>,
+}
+
+/// An element is reserved for a pop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PopGrant {
+    /// The index of the element's key in the wait.
+    pub key: u32,
+    /// Whether the pops of another router wait for [`WaitControl::submitted`].
+    pub must_report: bool,
+}
+
 /// An event, and the tag with which its reader was parked.
 pub type TaggedWaitEvent = (u64, WaitEvent);
 
@@ -169,6 +198,8 @@ pub type TaggedWaitEvent = (u64, WaitEvent);
 pub trait WaitControl: Send + Sync + 'static {
     /// The woken reader found nothing, and resumes waiting at its old position.
     fn rearm(&self, waiter: WaiterId);
+    /// The woken pop has given its command to [`LeaderEndpoint::propose`].
+    fn submitted(&self, waiter: WaiterId);
     /// The reader was served, or is gone. Entries that were reserved for it are released.
     fn cancel(&self, waiter: WaiterId);
 }
@@ -194,6 +225,12 @@ impl WaitGuard {
     pub fn rearm(&self) {
         if let Some((control, waiter)) = &self.0 {
             control.rearm(*waiter);
+        }
+    }
+
+    pub fn submitted(&self) {
+        if let Some((control, waiter)) = &self.0 {
+            control.submitted(*waiter);
         }
     }
 }
@@ -226,5 +263,9 @@ impl Registration {
     /// Resumes waiting after the reader was woken and found nothing.
     pub fn rearm(&self) {
         self.guard.rearm();
+    }
+
+    pub fn submitted(&self) {
+        self.guard.submitted();
     }
 }

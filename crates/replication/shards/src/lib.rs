@@ -33,7 +33,7 @@ pub use client::origin::Origin;
 pub use client::polling::{pause_after, poll};
 pub use client::submitted::{ClientOptions, SubmitFuture, Unavailable};
 pub use counters::Counters;
-pub use endpoint::{GroupWait, LeaderEndpoint, PopWait, WaitCondition};
+pub use endpoint::{GroupWait, LeaderEndpoint, PopSource, PopWait, WaitCondition, Wakeup};
 pub use leader::local_read::LocalRead;
 pub use leader::{ShardHost, stored_by};
 pub use link::peer::PeerService;

@@ -159,7 +159,11 @@ struct LinkControl {
 
 impl WaitControl for LinkControl {
     fn rearm(&self, waiter: WaiterId) {
-        self.exchange.rearm(self.shard, waiter.0);
+        self.exchange.tell(self.shard, waiter.0, wire::request::Verb::Rearm(wire::Rearm {}));
+    }
+
+    fn submitted(&self, waiter: WaiterId) {
+        self.exchange.tell(self.shard, waiter.0, wire::request::Verb::Submitted(wire::Submitted {}));
     }
 
     fn cancel(&self, waiter: WaiterId) {

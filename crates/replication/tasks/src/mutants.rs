@@ -123,7 +123,7 @@ pub enum Mutant {
     AdmitFullReceiver,
     /// A pipelined XACK runs although an XADD before it was refused.
     AckBehindRefusal,
-    /// A leader runs scripts while earlier batches are in flight, and replicas accept their writes at any position.
+    /// A leader runs scripts as if no batch were in flight, and replicas accept their writes at any position.
     AcceptMisplacedScript,
     /// A pop that is sent again is not recognised, and takes another element.
     RepeatResentPop,
@@ -133,6 +133,14 @@ pub enum Mutant {
     ReverseLoggedMessages,
     /// A replica applies only the first writes of a large script.
     DropPackedWrites,
+    /// A leader wakes the blocked pops of several nodes at once.
+    WakePopsOfAllNodes,
+    /// A router submits the pops that wake together in any order.
+    RaceWokenPops,
+    /// A read that expects to block makes no attempt until the leader wakes it.
+    SkipDeferredAttempt,
+    /// A read that has deferred its first attempt makes it although its client has gone.
+    AttemptForGoneClient,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -4,7 +4,7 @@
 //! [`Evaluated`]. Those hold only for that very state, so they carry the machine's position. At any other position, and if a
 //! script has reached the log as it was sent, no part of the batch is applied, and the routers send the parts again.
 //!
-//! A machine counts its position only from the first such batch on. Until then, its leader does not even look for scripts.
+//! A machine has a position only from the first such batch on. Until then, its leader does not even look for scripts.
 
 mod progress;
 mod shard;

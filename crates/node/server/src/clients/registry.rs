@@ -92,6 +92,7 @@ impl Clients {
             unblocked: Notify::new(),
             reserved: Mutex::default(),
             waited_us: AtomicU64::new(0),
+            deferral: Default::default(),
         });
         connected.insert(id, Arc::clone(&client));
         Some(ClientRegistration { client, clients: Arc::clone(self) })

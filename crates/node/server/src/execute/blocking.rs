@@ -1,7 +1,8 @@
 //! Blocking XREAD, XREADGROUP and pops.
 //!
 //! [`read`], [`read_group`] and [`pop`] make a first attempt, unless the connection has sent it with the writes before it.
-//! If that finds nothing, [`BlockedRead::until_answered`] registers a wait at the
+//! A pop or a read of a group that expects to wait defers it (`clients/deferral.rs`).
+//! If that attempt finds nothing, [`BlockedRead::until_answered`] registers a wait at the
 //! leader of each shard, and makes another attempt whenever a leader wakes it. A wakeup carries no entries, and promises none.
 //! `shards/src/blocking/mod.rs` follows the wait to the leader and back.
 //!
@@ -15,29 +16,29 @@
 //! A wait follows its keys to other shards, and the leaders of those. Dropping the future cancels the wait at all of them, so nothing leaks when
 //! a client disconnects.
 
-use std::pin::pin;
+mod waiting;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{Acknowledgement, GroupReadFrom, MultiKeyWrite, ReadBudget, XReadGroup};
 use rivermark_commands::outcome::StreamsRead;
 use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
-use rivermark_commands::{Command, Outcome, Query, Rejection};
+use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
-use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup, UnblockReason};
-use rivermark_raft::mutants::{self, Mutant};
+use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup};
 use rivermark_router::slices::finish_read;
 use rivermark_router::{ApplyReport, GroupReadSequence, by_shard, owner_of};
-use rivermark_shards::{GroupWait, LocalRead, LocalWaiter, PopWait, Unavailable, Wait, WaitCondition, Wake};
-use rivermark_types::{EntryId, GroupName, ShardId, StreamKey};
+use rivermark_shards::{GroupWait, LocalRead, PopSource, PopWait, Unavailable, WaitCondition};
+use rivermark_types::{EntryId, ShardId, StreamKey};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::waiting::BlockedRead;
 use crate::clients::Client;
 use crate::clients::access::{Access, Permit};
-use crate::cluster::handle::WRITE_REPLY_COPIES;
+use crate::clients::deferral::ReadId;
 use crate::cluster::reply::{Answer, partly_applied, reply_error, unroutable};
 use crate::cluster::shards::Shards;
 
@@ -50,6 +51,13 @@ pub struct Reader<'a> {
     pub permit: Permit,
     pub access: &'a Access,
     pub stopping: &'a CancellationToken,
+}
+
+impl Reader<'_> {
+    /// Whether a pop or a read of a group defers its first attempt.
+    fn defers(&self, read: impl FnOnce() -> ReadId, deadline: Option<Instant>) -> bool {
+        self.client.deferral.expects_wait(read, deadline) && !self.client.is_gone()
+    }
 }
 
 /// XREAD with BLOCK. `None` if the client is gone and would have to wait.
@@ -76,7 +84,7 @@ pub async fn read(
         return Some(empty_answer());
     }
     let conditions = |topology: &Topology| read_conditions(topology, &read, &first.resolved);
-    let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: None };
+    let waiting = BlockedRead::new(shards, &mut reader, deadline);
     let answer = waiting.until_answered(conditions, || attempt_read(shards, local.as_ref(), &read)).await?;
     // The readers that an entry wakes share it, until each encodes its own copy.
     let reserved = reader.client.budget.reserve(answer.outcome().map_or(0, Outcome::bulk_bytes)).await;
@@ -106,24 +114,28 @@ pub async fn read_group(
     let BlockingReadGroup { read, block } = request;
     let deadline = deadline_of(block);
     let reads_pending = read.streams.iter().any(|(_, from)| matches!(from, GroupReadFrom::Pending(_)));
-    let first = match first_attempt {
-        Some(result) => Box::pin(finish_read(*result, |slice| shards.propose(slice))).await,
-        None => {
+    let may_wait = block.is_some() && !reads_pending;
+    let id =
+        || ReadId::of((&read.group, &read.consumer, Vec::from_iter(read.streams.iter().map(|(key, _)| key))));
+    let first = match (may_wait && reader.defers(id, deadline), first_attempt) {
+        (_, Some(result)) => Some(Box::pin(finish_read(*result, |slice| shards.propose(slice))).await),
+        (true, None) => None,
+        (false, None) => {
             shards.local_waiters.yield_to_oldest(&read).await;
             // There may be much to claim although others wait for new entries.
             let is_shared = read.claim_min_idle_ms.is_none() && shards.local_waiters.has_waiter_for(&read);
-            attempt_read_group(shards, fair_share(&read, is_shared)).await
+            Some(attempt_read_group(shards, fair_share(&read, is_shared)).await)
         }
     };
-    match first {
-        Ok(outcome) if is_empty(&outcome) && block.is_some() && !reads_pending => {}
-        result => return Some(result.map_or_else(Answer::from, Answer::Outcome)),
+    let is_deferred = first.is_none();
+    if let Some(result) = first.filter(|first| !(may_wait && first.as_ref().is_ok_and(is_empty))) {
+        return Some(result.map_or_else(Answer::from, Answer::Outcome));
     }
     let waiter = shards.local_waiters.join(&read);
     // The leader reserves this many entries for the reader when it wakes, so the reader must never take more.
     let share = fair_share(&read, waiter.is_shared());
     let attempt = || attempt_read_group(shards, fair_share(&share, waiter.is_shared()));
-    let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: Some(&waiter) };
+    let waiting = BlockedRead::new(shards, &mut reader, deadline).competing(&waiter, id(), is_deferred);
     waiting.until_answered(|topology| group_conditions(topology, &share), attempt).await
 }
 
@@ -138,40 +150,32 @@ pub async fn pop(
     let deadline = deadline_of(Some(block));
     let wait = pop_wait(&write);
     let attempt = || shards.propose(Command::MultiKey(write.clone()));
-    let first = match first_attempt {
-        Some(result) => *result,
-        None => {
+    let id = || ReadId::of(&wait.keys);
+    let first = match (reader.defers(id, deadline), first_attempt) {
+        (_, Some(result)) => Some(*result),
+        (true, None) => None,
+        (false, None) => {
             shards.local_waiters.yield_to_oldest(&wait).await;
-            attempt().await
+            Some(attempt().await)
         }
     };
-    if !first.as_ref().is_ok_and(is_empty) {
-        return Some(first.map_or_else(Answer::from, Answer::Outcome));
+    let is_deferred = first.is_none();
+    if let Some(result) = first.filter(|first| !first.as_ref().is_ok_and(is_empty)) {
+        return Some(result.map_or_else(Answer::from, Answer::Outcome));
     }
     let since = Instant::now();
     let conditions = |topology: &Topology| {
         let shard = owner_of(write.keys(), topology).ok_or(ReplyError::CrossShard)?;
-        Ok(vec![(shard, WaitCondition::Pop(wait.clone(), since))])
+        Ok(vec![(shard, WaitCondition::Pop(wait.clone(), since, PopSource::Local))])
     };
     let waiter = shards.local_waiters.join(&wait);
-    BlockedRead { shards, reader: &mut reader, deadline, waiter: Some(&waiter) }
-        .until_answered(conditions, attempt)
-        .await
+    let waiting = BlockedRead::new(shards, &mut reader, deadline).competing(&waiter, id(), is_deferred);
+    waiting.until_answered(conditions, attempt).await
 }
 
 pub fn pop_wait(write: &MultiKeyWrite) -> PopWait {
     let pop = write.as_pop().expect("only pops block");
     PopWait { keys: pop.keys, kind: pop.kind }
-}
-
-/// The reply that the read would have got right after its group was removed.
-async fn group_removed(shards: &Shards, key: StreamKey, group: GroupName) -> Answer {
-    // A value may have replaced the stream.
-    let check = Query::GroupsExist(GroupsExist { group: group.clone(), keys: vec![key.clone()] });
-    Answer::Outcome(match shards.query(check).await {
-        Ok(refusal @ Outcome::Rejected(Rejection::WrongType(_))) => refusal,
-        _ => Outcome::Rejected(Rejection::NoKeyOrGroupToRead(key, group)),
-    })
 }
 
 /// The read to submit. If other readers wait for the same entries, it is limited to one entry per stream: in Redis,
@@ -274,170 +278,6 @@ fn pin_last_id(read: &mut XRead, resolved: &[EntryId]) {
     }
 }
 
-/// The result of one wait.
-enum WaitResult {
-    /// The reader was woken: retry, and keep waiting if there is still nothing.
-    Woken,
-    /// A new reader yields to this one: retry, and keep waiting if there is nothing or no leader.
-    YieldedTo,
-    /// The deadline passed while a shard elected its leader, so it is not known
-    /// whether there is anything to read. One more attempt waits for the leader, and its result is the answer.
-    FinalAttempt,
-    GroupRemoved(StreamKey, GroupName),
-    /// Slots have other owners, which may include those of the reader's keys.
-    Resharded,
-    Ended(Answer),
-}
-
-/// A blocked read.
-struct BlockedRead<'a, 'r> {
-    shards: &'a Shards,
-    reader: &'a mut Reader<'r>,
-    deadline: Option<Instant>,
-    /// The reader's position among this node's waiters, if it reads a group or pops.
-    waiter: Option<&'a LocalWaiter<'a>>,
-}
-
-impl BlockedRead<'_, '_> {
-    /// Repeats the read whenever it may find something, until it does or the wait is over. `None` if the client is gone.
-    async fn until_answered<F>(
-        mut self,
-        conditions: impl Fn(&Topology) -> Conditions,
-        attempt: impl Fn() -> F,
-    ) -> Option<Answer>
-    where
-        F: Future<Output = Result<Outcome, ReplyError>>,
-    {
-        let shards = self.shards;
-        let deadline = self.deadline;
-        // A wait goes to its leader when it is first polled.
-        let new_wait =
-            |topology: &Topology| conditions(topology).map(|all| shards.clients.wait(all, deadline));
-        let mut planned = shards.topology();
-        let mut wait = new_wait(&planned);
-        // The connection cancels a wait when its client disconnects, but not an attempt. If the client disconnected during one,
-        // nothing else would end the wait.
-        while !self.reader.client.is_gone() {
-            let waited = match &mut wait {
-                Ok(wait) => self.wait_once(wait, &planned).await,
-                Err(error) => return Some(error.clone().into()),
-            };
-            match waited {
-                WaitResult::Ended(answer) => return Some(answer),
-                WaitResult::GroupRemoved(key, group) => {
-                    return Some(Box::pin(group_removed(shards, key, group)).await);
-                }
-                WaitResult::Resharded => {}
-                WaitResult::Woken | WaitResult::YieldedTo | WaitResult::FinalAttempt => {
-                    let result = self.submit(attempt()).await;
-
-                    if let Some(answer) = answer_after(&waited, result) {
-                        return Some(answer);
-                    }
-                }
-            }
-            let latest = shards.topology();
-            // A reader whose keys have stayed keeps its position in the queues.
-            if latest.slot_map_epoch() != planned.slot_map_epoch()
-                && conditions(&latest) != conditions(&planned)
-            {
-                wait = new_wait(&latest);
-            }
-            planned = latest;
-            if let Some(waiter) = &self.waiter {
-                waiter.rearm();
-            }
-        }
-        None
-    }
-
-    /// Runs an attempt. New readers proceed as soon as its command is submitted.
-    async fn submit<T>(&self, attempt: impl Future<Output = T>) -> T {
-        let mut attempt = pin!(attempt);
-        // The first poll submits the command, unless the group must first be checked on several shards.
-        let answer = attempt.as_mut().now_or_never();
-        if let Some(waiter) = &self.waiter {
-            waiter.submitted();
-        }
-        match answer {
-            Some(answer) => answer,
-            None => attempt.await,
-        }
-    }
-
-    async fn wait_once(&mut self, wait: &mut Wait, planned: &Topology) -> WaitResult {
-        let Self { shards, reader: Reader { client, permit, access, stopping }, waiter, .. } = self;
-        let blocked = client.block();
-        let ready = async {
-            let wake = tokio::select! {
-                wake = wait.woken() => Some(wake),
-                () = called(*waiter) => None,
-            };
-            let reserved = client.budget.reserve(WRITE_REPLY_COPIES * wait.reply_bytes()).await;
-            *client.reserved.lock() = reserved;
-            detect_disconnect().await;
-            wake
-        };
-        let next = tokio::select! {
-            wake = ready => match wake {
-                None => WaitResult::YieldedTo,
-                Some(Wake::Woken) => WaitResult::Woken,
-                Some(Wake::GroupRemoved(key, group)) => WaitResult::GroupRemoved(key, group),
-                Some(Wake::TimedOut) => return WaitResult::Ended(empty_answer()),
-                Some(Wake::NoLeader) => WaitResult::FinalAttempt,
-                Some(Wake::NotUnderstood(shard)) => {
-                    return WaitResult::Ended(Unavailable::NotUnderstood(shard).into());
-                }
-            },
-            () = shards.next_slot_map(planned) => WaitResult::Resharded,
-            reason = blocked.unblocked() => return WaitResult::Ended(match reason {
-                UnblockReason::Timeout => empty_answer(),
-                UnblockReason::Error => ReplyError::Unblocked.into(),
-            }),
-            // The connection ends after this reply, because the user was deleted or the node is cut off.
-            () = client.killed() => return WaitResult::Ended(match access.accounts().current(&client.account()) {
-                Some(_) => ReplyError::UnblockedByFailover.into(),
-                None => ReplyError::AuthenticationRequired.into(),
-            }),
-            () = stopping.cancelled() => return WaitResult::Ended(ReplyError::UnblockedByFailover.into()),
-        };
-        // The user's permissions may have changed during the wait.
-        if let Err(error) = permit.renew(access, client) {
-            return WaitResult::Ended(error.into());
-        }
-        next
-    }
-}
-
-/// The answer that an attempt produces, or `None` if the reader keeps waiting.
-fn answer_after(waited: &WaitResult, result: Result<Outcome, ReplyError>) -> Option<Answer> {
-    match (waited, result) {
-        (WaitResult::Woken, Ok(outcome)) if mutants::is_on(Mutant::TrustEarlyWakeup) => {
-            Some(Answer::Outcome(outcome))
-        }
-        (WaitResult::Woken | WaitResult::YieldedTo, Ok(outcome)) if is_empty(&outcome) => None,
-        // Without the new reader, this one would have waited for the next leader.
-        (WaitResult::YieldedTo, Err(ReplyError::ShardDown(..))) => None,
-        (_, Ok(outcome)) => Some(Answer::Outcome(outcome)),
-        (_, Err(error)) => Some(error.into()),
-    }
-}
-
-async fn called(waiter: Option<&LocalWaiter<'_>>) {
-    match waiter {
-        Some(waiter) => waiter.called().await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Lets the connection poll its socket before entries are consumed for a client that has disconnected. The runtime
-/// detects the disconnect during the first yield, and the connection during the second, which drops the read.
-async fn detect_disconnect() {
-    for _ in 0..2 {
-        tokio::task::yield_now().await;
-    }
-}
-
 type Conditions = Result<Vec<(ShardId, WaitCondition)>, ReplyError>;
 
 fn read_conditions(topology: &Topology, read: &XRead, resolved: &[EntryId]) -> Conditions {
@@ -471,7 +311,7 @@ fn group_wait(read: &XReadGroup, keys: Vec<StreamKey>) -> GroupWait {
 mod tests {
     use bytes::Bytes;
     use rivermark_commands::command::Acknowledgement;
-    use rivermark_types::{ConsumerName, DatabaseIndex};
+    use rivermark_types::{ConsumerName, DatabaseIndex, GroupName};
 
     use super::*;
 
@@ -504,25 +344,6 @@ mod tests {
             acknowledgement: Acknowledgement::Explicit,
             streams: vec![(StreamKey::new(DatabaseIndex::default(), text("k")), GroupReadFrom::New)],
             connection: None,
-        }
-    }
-
-    #[test]
-    fn a_reader_keeps_waiting_after_an_empty_attempt() {
-        let empty = || Ok(Outcome::Streams(StreamsRead::default()));
-        let down = || Err(ReplyError::ShardDown(text("1"), text("no quorum")));
-        for (waited, result, keeps_waiting) in [
-            (WaitResult::Woken, empty(), true),
-            (WaitResult::YieldedTo, empty(), true),
-            (WaitResult::FinalAttempt, empty(), false),
-            (WaitResult::Woken, down(), false),
-            (WaitResult::YieldedTo, down(), true),
-            (WaitResult::FinalAttempt, down(), false),
-            (WaitResult::YieldedTo, Err(ReplyError::OutcomeUnknown), false),
-            (WaitResult::YieldedTo, Ok(Outcome::StreamsClaimed(Vec::new())), false),
-        ] {
-            let case = format!("{result:?}");
-            assert_eq!(answer_after(&waited, result).is_none(), keeps_waiting, "{case}");
         }
     }
 

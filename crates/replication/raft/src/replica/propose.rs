@@ -13,7 +13,8 @@
 //!   was not applied, or with `OutcomeUnknown`. When leadership is lost, batches in flight are answered `OutcomeUnknown` at
 //!   once, so that routers turn to the new leader without waiting for this node to learn the fate of its log entries.
 //!   Sessions make their retries harmless.
-//! * A batch with scripts waits until all earlier log entries are applied, because the scripts run on the machine as it is then.
+//! * Scripts run on the machine as it will be behind all earlier log entries. If applying those to a copy would take long, the
+//!   batch waits until they are applied.
 //! * A new leader may not propose until a quorum has answered it; until then the engine refuses with "lease expired". The
 //!   proposer then tries again for a limited time, with one batch in flight until the first one succeeds.
 

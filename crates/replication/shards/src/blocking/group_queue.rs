@@ -8,14 +8,19 @@
 //!
 //! Woken readers run their commands concurrently, in any order. So a reader that could take entries reserved for an
 //! earlier reader must not wake until that one is served.
+//!
+//! Pops also get their elements in order. A router submits the pops that wake together in the order of their wakeups, so
+//! consecutive pops of one router wake together. Those of another router wake when the earlier ones have reached the proposer.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use rivermark_commands::command::Acknowledgement;
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::UnixMillis;
+use rivermark_types::limits::POPS_WOKEN_MAX;
 use tokio::time::Instant;
 
-use crate::endpoint::{GroupWait, WaiterId};
+use crate::endpoint::{GroupWait, PopSource, WaiterId};
 
 /// CLAIM in milliseconds. `None` for a reader that takes only new entries.
 pub(super) type Claim = Option<u64>;
@@ -31,7 +36,7 @@ pub(super) struct GroupQueue {
     /// The waiters that have NOACK.
     noack: BTreeSet<WaiterId>,
     /// The pops, each with the instant at which it began to wait. A queue has either these or readers.
-    pops: BTreeSet<(Instant, WaiterId)>,
+    pops: BTreeMap<(Instant, WaiterId), PopSource>,
     granted: BTreeMap<WaiterId, Grant>,
     /// When the passing of time may let one of the readers claim an entry.
     pub recheck_at: Option<UnixMillis>,
@@ -42,6 +47,10 @@ pub(super) struct GroupQueue {
 pub(super) struct Grant {
     claim: Claim,
     count: u64,
+    /// The router of a pop whose command may not have reached the proposer.
+    unsubmitted: Option<PopSource>,
+    /// Whether there is an element for a pop of another router, which waits for this one.
+    pub must_report: bool,
 }
 
 /// The readers to wake.
@@ -102,24 +111,36 @@ impl GroupQueue {
         }
     }
 
-    pub fn insert_pop(&mut self, id: WaiterId, since: Instant) {
-        self.pops.insert((since, id));
+    pub fn insert_pop(&mut self, id: WaiterId, since: Instant, source: PopSource) {
+        self.pops.insert((since, id), source);
     }
 
     pub fn remove_pop(&mut self, id: WaiterId, since: Instant) {
         self.pops.remove(&(since, id));
     }
 
-    /// Pops that woke together would race for the first element, so they wake one at a time. `available` is `None` if the key has
-    /// moved to another shard.
+    /// `available` is `None` if the key has moved to another shard.
     pub fn choose_pop(&self, available: Option<u64>) -> WakeSet {
-        match (available, self.pops.first()) {
-            (None, _) => WakeSet::Everyone(self.pops.iter().map(|(_, id)| *id).collect()),
-            (Some(1..), Some((_, id))) if self.granted.is_empty() => {
-                WakeSet::Granted(vec![(*id, Grant { claim: None, count: 1 })])
-            }
-            (Some(_), _) => WakeSet::Granted(Vec::new()),
+        let Some(available) = available else {
+            return WakeSet::Everyone(self.pops.keys().map(|(_, id)| *id).collect());
+        };
+        let free = (available.min(POPS_WOKEN_MAX) as usize).saturating_sub(self.granted.len());
+        let candidates = free.min(self.pops.len());
+        if candidates == 0 {
+            return WakeSet::Granted(Vec::new());
         }
+        let mut unsubmitted = self.granted.values().find_map(|grant| grant.unsubmitted);
+        let mut chosen = Vec::new();
+        for ((_, id), source) in self.pops.iter().take(candidates) {
+            if unsubmitted.is_some_and(|earlier| !keeps_order(earlier, *source)) {
+                break;
+            }
+            unsubmitted = Some(*source);
+            chosen.push(*id);
+        }
+        let must_report = chosen.len() < candidates;
+        let grant = Grant { claim: None, count: 1, unsubmitted, must_report };
+        WakeSet::Granted(chosen.into_iter().map(|id| (id, grant)).collect())
     }
 
     pub fn remove(&mut self, id: WaiterId, claim: Claim) {
@@ -133,6 +154,18 @@ impl GroupQueue {
 
     pub fn hold(&mut self, id: WaiterId, grant: Grant) {
         self.granted.insert(id, grant);
+    }
+
+    pub fn note_submitted(&mut self, id: WaiterId) {
+        if let Some(grant) = self.granted.get_mut(&id) {
+            grant.unsubmitted = None;
+        }
+    }
+
+    /// How many readers wait or hold a grant.
+    pub fn len(&self) -> u64 {
+        let readers: usize = self.waiting.values().map(BTreeMap::len).sum();
+        (readers + self.pops.len() + self.granted.len()) as u64
     }
 
     pub fn release(&mut self, id: WaiterId) {
@@ -168,7 +201,7 @@ impl GroupQueue {
             lines.retain(|line| line.may_wake(held.from(line.claim, new)));
             let Some(line) = lines.iter_mut().min_by_key(|line| line.next) else { break };
             if let Some((id, count)) = line.take() {
-                let grant = Grant { claim: line.claim, count };
+                let grant = Grant { claim: line.claim, count, unsubmitted: None, must_report: false };
                 held.add(grant);
                 chosen.push((id, grant));
             }
@@ -183,6 +216,11 @@ impl GroupQueue {
         }
         held
     }
+}
+
+/// Whether a pop may wake although an earlier one has not been submitted.
+fn keeps_order(earlier: PopSource, later: PopSource) -> bool {
+    (earlier == later && later != PopSource::Unordered) || mutants::is_on(Mutant::WakePopsOfAllNodes)
 }
 
 impl<'a> Line<'a> {

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::view::{View, added_to};
 use super::waiters::{WaiterId, Waiters};
 use crate::counters::Counters;
-use crate::endpoint::{TaggedWaitEvent, WaitCondition, WaitControl, WaitEvent, WaitGuard};
+use crate::endpoint::{TaggedWaitEvent, WaitCondition, WaitControl, WaitEvent, WaitGuard, Wakeup};
 
 const GRANT_TIMEOUT: Duration = Duration::from_millis(GRANT_MS_MAX);
 
@@ -93,7 +93,7 @@ impl LeaderWaiters {
         }
         self.counters.waiters.increase();
         let waiter = self.with_view(replica, |state, view| {
-            if matches!(condition, WaitCondition::Pop(_, since) if since.elapsed() > POP_HANDOVER) {
+            if matches!(condition, WaitCondition::Pop(_, since, _) if since.elapsed() > POP_HANDOVER) {
                 state.waiters.hold_pops(Instant::now() + POP_HANDOVER);
             }
             let (waiter, woken) = state.waiters.register(condition, view, grant_until());
@@ -215,11 +215,13 @@ impl LeaderWaiters {
                 replica.announce_commands(woken.len());
             }
             for waiter in woken {
-                let bytes = match state.waiters.condition(waiter) {
+                let reply_bytes = match state.waiters.condition(waiter) {
                     Some(WaitCondition::Group(wait)) => view.reply_bytes(wait),
                     _ => 0,
                 };
-                self.send_wakeup(&state, waiter, WaitEvent::Woken(bytes));
+                let had_to_wait = state.waiters.had_to_wait(waiter);
+                let wakeup = Wakeup { reply_bytes, had_to_wait, pop: state.waiters.pop_grant(waiter) };
+                self.send_wakeup(&state, waiter, WaitEvent::Woken(wakeup));
             }
             result
         })
@@ -250,6 +252,12 @@ impl WaitControl for LeaderWaiters {
     fn rearm(&self, waiter: WaiterId) {
         let Some(replica) = self.replica.upgrade() else { return };
         self.with_view(&replica, |state, view| ((), state.waiters.rearm(waiter, view, grant_until())));
+        self.wanted.notify_one();
+    }
+
+    fn submitted(&self, waiter: WaiterId) {
+        let Some(replica) = self.replica.upgrade() else { return };
+        self.with_view(&replica, |state, view| ((), state.waiters.submitted(waiter, view, grant_until())));
         self.wanted.notify_one();
     }
 

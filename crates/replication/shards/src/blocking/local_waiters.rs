@@ -4,6 +4,9 @@
 //! So a new reader first notifies the reader that has waited longest on this node. That one resubmits its command, and
 //! the new reader submits its own command right after it.
 //!
+//! The leader wakes several pops of a node together, and their tasks run in any order. So each waits until the older pops of
+//! its key have submitted their commands.
+//!
 //! Readers on other nodes are unknown here, and a new reader may still overtake them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,13 +42,22 @@ struct LocalWaiterId(u64);
 struct Readers {
     last: LocalWaiterId,
     all: BTreeMap<LocalWaiterId, Reader>,
-    by_group: BTreeMap<(StreamKey, QueueName), BTreeSet<LocalWaiterId>>,
+    by_group: BTreeMap<Queue, Line>,
+}
+
+type Queue = (StreamKey, QueueName);
+
+/// The readers of one queue. One whose command is in flight is not here until that command has found nothing.
+#[derive(Debug, Default)]
+struct Line {
+    waiting: BTreeSet<LocalWaiterId>,
+    /// Those among them that the leader has woken for this queue, and that wait for older ones.
+    woken: BTreeSet<LocalWaiterId>,
 }
 
 #[derive(Debug, Default)]
 struct Reader {
-    /// Whether its command is in flight. Until that finds nothing, the reader does not count as waiting.
-    is_reading: bool,
+    queues: Vec<Queue>,
     /// The new readers that yield to this one. They proceed when these senders are dropped.
     new_readers: Vec<oneshot::Sender<Infallible>>,
     called: Arc<Notify>,
@@ -60,7 +72,7 @@ impl LocalWaiters {
     /// Returns when the reader that has waited longest on this node has submitted its command again, or is gone.
     /// Returns immediately if nobody waits.
     pub async fn yield_to_oldest(&self, read: &dyn Competes) {
-        let called = self.readers.lock().notify_oldest(read);
+        let called = self.readers.lock().notify_oldest(read, None);
         if let Some(submitted) = called {
             // The sender is dropped, and never sends.
             let _ = submitted.await;
@@ -86,6 +98,22 @@ impl LocalWaiter<'_> {
         }
     }
 
+    /// Like [`LocalWaiters::yield_to_oldest`], for a reader that has joined the queue before its first attempt.
+    pub async fn yield_to_oldest(&self) {
+        let called = self.waiters.readers.lock().notify_oldest(self.read, Some(self.id));
+        if let Some(submitted) = called {
+            let _ = submitted.await;
+        }
+    }
+
+    /// For a pop that the leader has woken for its key with this index. Returns when no older pop of this node waits for that key.
+    pub async fn wait_for_older(&self, key: usize) {
+        self.waiters.readers.lock().note_woken(self.id, key);
+        while self.waiters.readers.lock().is_behind_older(self.id, key) {
+            self.called.notified().await;
+        }
+    }
+
     /// The reader has submitted its command, so the new readers may submit theirs.
     pub fn submitted(&self) {
         self.waiters.readers.lock().submitted(self.id);
@@ -104,52 +132,41 @@ impl LocalWaiter<'_> {
 
 impl Drop for LocalWaiter<'_> {
     fn drop(&mut self) {
-        self.waiters.readers.lock().leave(self.id, self.read);
+        self.waiters.readers.lock().leave(self.id);
     }
 }
 
 impl Readers {
     fn join(&mut self, read: &dyn Competes) -> (LocalWaiterId, Arc<Notify>) {
         self.last.0 += 1;
-        let reader = Reader::default();
+        let reader = Reader { queues: read.queues(), ..Reader::default() };
         let called = Arc::clone(&reader.called);
         self.all.insert(self.last, reader);
-        for group in read.queues() {
-            self.by_group.entry(group).or_default().insert(self.last);
-        }
+        self.rearm(self.last);
         (self.last, called)
     }
 
-    fn leave(&mut self, id: LocalWaiterId, read: &dyn Competes) {
+    fn leave(&mut self, id: LocalWaiterId) {
+        self.submitted(id);
         self.all.remove(&id);
-        for group in read.queues() {
-            if let Some(queue) = self.by_group.get_mut(&group) {
-                queue.remove(&id);
-                if queue.is_empty() {
-                    self.by_group.remove(&group);
-                }
-            }
-        }
     }
 
     /// The reader that has waited longest for entries that this command could take, apart from `own`.
     fn first(&self, read: &dyn Competes, own: Option<LocalWaiterId>) -> Option<LocalWaiterId> {
-        if self.all.is_empty() {
+        if self.by_group.is_empty() {
             return None;
         }
-        let is_waiting = |id: &LocalWaiterId| {
-            Some(*id) != own && self.all.get(id).is_some_and(|reader| !reader.is_reading)
-        };
-        let firsts = read
-            .queues()
-            .into_iter()
-            .filter_map(|group| self.by_group.get(&group)?.iter().copied().find(is_waiting));
-        firsts.min()
+        let first_of = |queue| self.by_group.get(&queue)?.waiting.iter().copied().find(|id| Some(*id) != own);
+        read.queues().into_iter().filter_map(first_of).min()
     }
 
-    /// Notifies the oldest waiter on behalf of a new reader. Returns the channel that the new reader must wait on.
-    fn notify_oldest(&mut self, read: &dyn Competes) -> Option<oneshot::Receiver<Infallible>> {
-        let first = self.first(read, None)?;
+    /// Notifies the oldest waiter on behalf of a newer reader. Returns the channel that the newer reader must wait on.
+    fn notify_oldest(
+        &mut self,
+        read: &dyn Competes,
+        own: Option<LocalWaiterId>,
+    ) -> Option<oneshot::Receiver<Infallible>> {
+        let first = self.first(read, own).filter(|first| own.is_none_or(|own| *first < own))?;
         let reader = self.all.get_mut(&first)?;
         let (new_reader, submitted) = oneshot::channel();
         reader.new_readers.push(new_reader);
@@ -158,19 +175,57 @@ impl Readers {
     }
 
     fn is_notified(&self, id: LocalWaiterId) -> bool {
-        self.all.get(&id).is_some_and(|reader| !reader.new_readers.is_empty())
+        let is_next = |queue| self.by_group.get(queue).and_then(Line::next) == Some(id);
+        self.all
+            .get(&id)
+            .is_some_and(|reader| !reader.new_readers.is_empty() || reader.queues.iter().any(is_next))
+    }
+
+    fn note_woken(&mut self, id: LocalWaiterId, key: usize) {
+        let queue = self.all.get(&id).and_then(|reader| reader.queues.get(key));
+        if let Some(line) = queue.and_then(|queue| self.by_group.get_mut(queue)) {
+            line.woken.insert(id);
+            line.call_next(&self.all);
+        }
+    }
+
+    fn is_behind_older(&self, id: LocalWaiterId, key: usize) -> bool {
+        let line = self.all.get(&id).and_then(|reader| self.by_group.get(reader.queues.get(key)?));
+        line.and_then(|line| line.waiting.first()).is_some_and(|first| *first < id)
     }
 
     fn submitted(&mut self, id: LocalWaiterId) {
-        if let Some(reader) = self.all.get_mut(&id) {
-            reader.is_reading = true;
-            reader.new_readers.clear();
+        let Some(reader) = self.all.get_mut(&id) else { return };
+        reader.new_readers.clear();
+        for queue in &self.all[&id].queues {
+            let Some(line) = self.by_group.get_mut(queue) else { continue };
+            line.waiting.remove(&id);
+            line.woken.remove(&id);
+            line.call_next(&self.all);
+            if line.waiting.is_empty() {
+                self.by_group.remove(queue);
+            }
         }
     }
 
     fn rearm(&mut self, id: LocalWaiterId) {
-        if let Some(reader) = self.all.get_mut(&id) {
-            reader.is_reading = false;
+        for queue in self.all.get(&id).iter().flat_map(|reader| &reader.queues) {
+            let line = self.by_group.entry(queue.clone()).or_default();
+            line.waiting.insert(id);
+            line.call_next(&self.all);
+        }
+    }
+}
+
+impl Line {
+    /// The reader that must submit its command now, because it or a newer one has been woken.
+    fn next(&self) -> Option<LocalWaiterId> {
+        self.waiting.first().copied().filter(|_| !self.woken.is_empty())
+    }
+
+    fn call_next(&self, readers: &BTreeMap<LocalWaiterId, Reader>) {
+        if let Some(reader) = self.next().and_then(|id| readers.get(&id)) {
+            reader.called.notify_one();
         }
     }
 }
@@ -272,18 +327,41 @@ mod tests {
     #[test]
     fn a_new_reader_proceeds_when_the_oldest_waiter_has_submitted_or_left() {
         let read = read("g", "a");
-        let ends: [fn(&mut Readers, LocalWaiterId, &XReadGroup); 2] =
-            [|readers, id, _| readers.submitted(id), |readers, id, read| readers.leave(id, read)];
+        let ends: [fn(&mut Readers, LocalWaiterId); 2] = [Readers::submitted, Readers::leave];
         for end in ends {
             let mut readers = Readers::default();
             let first = readers.join(&read).0;
-            let mut submitted = readers.notify_oldest(&read).expect("a reader waits");
+            let mut submitted = readers.notify_oldest(&read, None).expect("a reader waits");
             assert!(readers.is_notified(first));
             assert_eq!(submitted.try_recv(), Err(oneshot::error::TryRecvError::Empty));
-            end(&mut readers, first, &read);
+            end(&mut readers, first);
             assert!(!readers.is_notified(first));
             assert_eq!(submitted.try_recv(), Err(oneshot::error::TryRecvError::Closed));
         }
+    }
+
+    #[test]
+    fn woken_pops_submit_in_the_order_in_which_they_began_to_wait_for_that_key() {
+        let mut readers = Readers::default();
+        let [other_key, first, second, third] =
+            ["b", "a", "a", "ba"].map(|keys| readers.join(&read("g", keys)).0);
+        readers.note_woken(third, 1);
+        for next in [first, second] {
+            assert!(readers.is_behind_older(third, 1));
+            let notified = [other_key, first, second].map(|id| readers.is_notified(id));
+            assert_eq!(notified, [other_key, first, second].map(|id| id == next));
+            readers.submitted(next);
+        }
+        assert!(!readers.is_behind_older(third, 1));
+    }
+
+    #[test]
+    fn a_reader_in_the_queue_yields_only_to_an_older_one() {
+        let mut readers = Readers::default();
+        let read = read("g", "a");
+        let [older, newer] = [(); 2].map(|()| readers.join(&read).0);
+        assert!(readers.notify_oldest(&read, Some(older)).is_none());
+        assert!(readers.notify_oldest(&read, Some(newer)).is_some() && readers.is_notified(older));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //!    to wake, from the queues in `wait_queues.rs` and `group_queue.rs`, and from the streams as `view.rs` shows them.
 //! 3. The wakeup returns to `waits.rs`, and the reader runs its command again (`server/src/execute/blocking.rs`).
 //!
-//! `local_waiters.rs` only keeps a new reader from overtaking the blocked readers of its own node.
+//! `local_waiters.rs` keeps the readers of one node from overtaking each other.
 
 pub(crate) mod group_queue;
 pub(crate) mod leader_waiters;

@@ -10,7 +10,8 @@
 //!   quorum is lost, such a read has an unknown outcome. So a group waits for the commit while one of its readers has NOACK.
 //! - Readers with CLAIM also wake when pending entries have been idle for long enough
 //!   ([`Waiters::recheck`]). Only the clock can tell.
-//! - Blocked pops wake like the readers of a group, but one at a time, and only for elements that are committed.
+//! - Blocked pops wake like the readers of a group, but only for elements that are committed, and those of
+//!   one router at a time ([`Waiters::submitted`]).
 //! - When a group is deleted, all its readers wake.
 //!
 //! Invariant after each call: if the condition of a waiting reader holds and the grants leave something for it,
@@ -29,7 +30,7 @@ use tokio::time::Instant;
 use super::group_queue::{GroupQueue, WakeSet};
 use super::wait_queues::Queues;
 pub use crate::endpoint::WaiterId;
-use crate::endpoint::{GroupWait, QueueName, WaitCondition};
+use crate::endpoint::{GroupWait, PopGrant, QueueName, WaitCondition};
 
 /// The view of a shard's machine that waiters need.
 pub trait MachineView {
@@ -73,6 +74,8 @@ pub struct Waiters {
 struct Waiter {
     condition: WaitCondition,
     state: State,
+    /// Whether nothing was committed for the reader when it arrived.
+    had_to_wait: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -81,7 +84,11 @@ enum State {
     /// The reader was woken and holds no grant.
     Woken,
     /// The reader was woken, and entries of this stream are reserved for it until this instant.
-    Granted(StreamKey, Instant),
+    Granted {
+        key: StreamKey,
+        until: Instant,
+        must_report: bool,
+    },
 }
 
 impl Waiters {
@@ -94,16 +101,71 @@ impl Waiters {
     ) -> (WaiterId, Vec<WaiterId>) {
         self.last_id += 1;
         let id = WaiterId(self.last_id);
-        self.waiters.insert(id, Waiter { condition, state: State::Waiting });
+        let had_to_wait = self.must_wait(&condition, machine);
+        self.waiters.insert(id, Waiter { condition, state: State::Waiting, had_to_wait });
         self.enqueue(id);
         (id, self.check(id, machine, grant_until))
+    }
+
+    /// Whether the readers that are here already will take all that is committed for a new reader of a group, or a new pop.
+    fn must_wait(&self, condition: &WaitCondition, machine: &impl MachineView) -> bool {
+        let Some((name, keys)) = condition.queues() else { return false };
+        keys.iter().all(|key| {
+            let available = match condition {
+                WaitCondition::Group(wait) => {
+                    machine.deliverable(key, &wait.group, wait.claim_min_idle_ms, false)
+                }
+                WaitCondition::Pop(wait, ..) => machine.poppable(key, wait.kind),
+                WaitCondition::Entries(_) => None,
+            };
+            available.is_some_and(|count| count <= self.queues.group(key, &name).map_or(0, GroupQueue::len))
+        })
+    }
+
+    pub fn had_to_wait(&self, id: WaiterId) -> bool {
+        self.waiters.get(&id).is_some_and(|waiter| waiter.had_to_wait)
+    }
+
+    /// What is reserved for a woken pop.
+    pub fn pop_grant(&self, id: WaiterId) -> Option<PopGrant> {
+        let Waiter {
+            condition: WaitCondition::Pop(wait, ..),
+            state: State::Granted { key, must_report, .. },
+            ..
+        } = self.waiters.get(&id)?
+        else {
+            return None;
+        };
+        let key = wait.keys.iter().position(|own| own == key)? as u32;
+        Some(PopGrant { key, must_report: *must_report })
+    }
+
+    /// The command of a woken pop has reached the proposer, so no later pop can overtake it. Returns the readers to wake.
+    pub fn submitted(
+        &mut self,
+        id: WaiterId,
+        machine: &impl MachineView,
+        grant_until: Instant,
+    ) -> Vec<WaiterId> {
+        let mut woken = Vec::new();
+        if let Some(Waiter {
+            condition: WaitCondition::Pop(wait, ..),
+            state: State::Granted { key, .. },
+            ..
+        }) = self.waiters.get(&id)
+        {
+            let (key, name) = (key.clone(), QueueName::Elements(wait.kind));
+            self.queues.note_submitted(id, &key, &name);
+            self.grant(&key, &name, machine, grant_until, &mut woken);
+        }
+        woken
     }
 
     /// How many readers wait for each list.
     pub fn of_lists(&self) -> BTreeMap<StreamKey, u64> {
         let mut counts = BTreeMap::new();
         for waiter in self.waiters.values() {
-            if let WaitCondition::Pop(wait, _) = &waiter.condition
+            if let WaitCondition::Pop(wait, ..) = &waiter.condition
                 && wait.kind == ValueType::List
             {
                 for key in BTreeSet::from_iter(&wait.keys) {
@@ -346,7 +408,7 @@ impl Waiters {
                     );
                     self.queues.hold(id, key, name, grant);
                     self.overdue.insert((until, id));
-                    self.wake(id, State::Granted(key.clone(), until));
+                    self.wake(id, State::Granted { key: key.clone(), until, must_report: grant.must_report });
                     woken.push(id);
                 }
             }
@@ -396,7 +458,7 @@ impl Waiters {
     /// Ends the grant of a reader, if it holds one.
     fn release(&mut self, id: WaiterId) {
         let Some(waiter) = self.waiters.get_mut(&id) else { return };
-        let State::Granted(key, until) = &waiter.state else { return };
+        let State::Granted { key, until, .. } = &waiter.state else { return };
         let Some((name, _)) = waiter.condition.queues() else { return };
         self.overdue.remove(&(*until, id));
         self.queues.release(id, key, &name);

@@ -9,16 +9,17 @@ use rivermark_types::{GroupName, NodeId, ShardId, StreamKey};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::client::ShardClients;
 use crate::client::leader_tracker::{LeaderSearch, LeaderTracker};
 use crate::counters::Counters;
-use crate::endpoint::{Registration, WaitCondition, WaitEvent};
+use crate::endpoint::{Registration, WaitCondition, WaitEvent, Wakeup};
 
 /// Why a wait returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wake {
     /// A condition held a moment ago, or is about to, so the whole command must run again. If it finds nothing, call [`Wait::woken`]
     /// again. If it is served, drop the [`Wait`] soon, because entries of a group are reserved for it.
-    Woken,
+    Woken(Wakeup),
     /// The reader's group was removed from this stream. It may have been created again.
     GroupRemoved(StreamKey, GroupName),
     TimedOut,
@@ -51,6 +52,16 @@ impl Wait {
     /// About how much the reader of a group will get from the leaders that have woken it.
     pub fn reply_bytes(&self) -> usize {
         self.parked.iter().filter(|parked| parked.woken).map(|parked| parked.reply_bytes).sum()
+    }
+
+    /// For a woken pop that has submitted its command. Tells the leader so, behind that command.
+    pub async fn report_submission(&self, clients: &ShardClients) {
+        for parked in &self.parked {
+            clients.sent(parked.tracker.shard()).await;
+            if let Some(registration) = &parked.registration {
+                registration.submitted();
+            }
+        }
     }
 
     /// Waits until a condition holds, a leader refuses it, or the deadline passes. May be called again after
@@ -162,11 +173,11 @@ impl ShardWait {
                 {
                     self.removal = Some(Wake::GroupRemoved(key.clone(), wait.group.clone()));
                 }
-                WaitEvent::Woken(bytes) => {
-                    self.reply_bytes = bytes;
+                WaitEvent::Woken(wakeup) => {
+                    self.reply_bytes = wakeup.reply_bytes;
                     self.woken = true;
                     self.search.succeeded(&self.tracker);
-                    return Wake::Woken;
+                    return Wake::Woken(wakeup);
                 }
                 WaitEvent::Moved { leader } => {
                     self.registration = None;

@@ -214,7 +214,7 @@ impl Task {
             {
                 let submissions = self.backlog.take_part();
                 if submissions.is_empty() {
-                    return;
+                    return self.intake.pass_barriers();
                 }
                 self.window.push(submissions, Instant::now());
             } else {

@@ -98,11 +98,11 @@ impl Exchange {
         }
     }
 
-    /// Resumes the wait of the reader with this tag at the peer.
-    pub(super) fn rearm(&self, shard: ShardId, tag: u64) {
+    /// Sends a message about the wait with this tag, unless that wait has ended.
+    pub(super) fn tell(&self, shard: ShardId, tag: u64, verb: wire::request::Verb) {
         let mut state = self.state.lock();
         if state.pending.contains_key(&tag) {
-            self.enqueue(&mut state, shard, tag, wire::request::Verb::Rearm(wire::Rearm {}));
+            self.enqueue(&mut state, shard, tag, verb);
         }
     }
 
@@ -202,12 +202,7 @@ impl Exchange {
             Some(Answer::Refusal(refusal)) => FinalAnswer::Refused(messages::refusal_from_wire(&refusal)),
             Some(Answer::Woken(woken)) => {
                 if let ReplyTarget::Wait { tag, events } = &pending.target {
-                    let _ = events.send((
-                        *tag,
-                        woken
-                            .removed_group
-                            .map_or(WaitEvent::Woken(woken.reply_bytes as usize), WaitEvent::GroupRemoved),
-                    ));
+                    let _ = events.send((*tag, messages::event_from_wire(&woken)));
                 }
                 return;
             }

@@ -13,7 +13,7 @@ use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, NodeId, S
 use rivermark_wire::peer as wire;
 use tokio::time::Instant;
 
-use crate::endpoint::{GroupWait, PopWait, Refusal, WaitCondition};
+use crate::endpoint::{GroupWait, PopGrant, PopSource, PopWait, Refusal, WaitCondition, WaitEvent, Wakeup};
 
 /// A message that no node of this version sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,10 +82,11 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
                 })
                 .collect(),
         }),
-        WaitCondition::Pop(wait, since) => Condition::Pop(wire::PopWait {
+        WaitCondition::Pop(wait, since, source) => Condition::Pop(wire::PopWait {
             keys: wait.keys.iter().map(key_to_wire).collect(),
             is_for_sorted_set: wait.kind == ValueType::SortedSet,
             waited_us: since.elapsed().as_micros() as u64,
+            keeps_order: *source != PopSource::Unordered,
         }),
         WaitCondition::Group(wait) => Condition::Group(wire::GroupWait {
             group: wait.group.as_bytes().clone(),
@@ -99,7 +100,27 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
     wire::Wait { condition: Some(condition) }
 }
 
-pub(crate) fn condition_from_wire(wait: wire::Wait) -> Result<WaitCondition, Malformed> {
+pub(crate) fn wakeup_to_wire(Wakeup { reply_bytes, had_to_wait, pop }: Wakeup) -> wire::Woken {
+    wire::Woken {
+        removed_group: None,
+        reply_bytes: reply_bytes as u64,
+        had_to_wait,
+        pop_key: pop.map(|pop| pop.key),
+        must_report: pop.is_some_and(|pop| pop.must_report),
+    }
+}
+
+pub(crate) fn event_from_wire(woken: &wire::Woken) -> WaitEvent {
+    let wire::Woken { removed_group, reply_bytes, had_to_wait, pop_key, must_report } = *woken;
+    if let Some(index) = removed_group {
+        return WaitEvent::GroupRemoved(index);
+    }
+    let pop = pop_key.map(|key| PopGrant { key, must_report });
+    WaitEvent::Woken(Wakeup { reply_bytes: reply_bytes as usize, had_to_wait, pop })
+}
+
+/// `link` is the number of the link on which the wait has arrived.
+pub(crate) fn condition_from_wire(wait: wire::Wait, link: u64) -> Result<WaitCondition, Malformed> {
     use wire::wait::Condition;
     match wait.condition.ok_or(Malformed)? {
         Condition::Entries(entries) => {
@@ -115,6 +136,7 @@ pub(crate) fn condition_from_wire(wait: wire::Wait) -> Result<WaitCondition, Mal
                 kind: if wait.is_for_sorted_set { ValueType::SortedSet } else { ValueType::List },
             },
             Instant::now().checked_sub(Duration::from_micros(wait.waited_us)).ok_or(Malformed)?,
+            if wait.keeps_order { PopSource::Link(link) } else { PopSource::Unordered },
         )),
         Condition::Group(wait) => Ok(WaitCondition::Group(GroupWait {
             group: GroupName::new(wait.group),
@@ -210,17 +232,17 @@ mod tests {
         };
         let entries = WaitCondition::Entries(vec![(key(3, "s"), EntryId::MAX), (key(0, "t"), EntryId::MIN)]);
         for condition in [entries, group(None), group(Some(0)), group(Some(u64::MAX))] {
-            assert_eq!(condition_from_wire(condition_to_wire(&condition)), Ok(condition));
+            assert_eq!(condition_from_wire(condition_to_wire(&condition), 1), Ok(condition));
         }
     }
 
     #[test]
     fn malformed_conditions_are_rejected() {
-        assert_eq!(condition_from_wire(wire::Wait { condition: None }), Err(Malformed));
+        assert_eq!(condition_from_wire(wire::Wait { condition: None }, 1), Err(Malformed));
         let mut wait = condition_to_wire(&WaitCondition::Entries(vec![(key(3, "s"), EntryId::MAX)]));
         let Some(wire::wait::Condition::Entries(entries)) = &mut wait.condition else { unreachable!() };
         entries.streams[0].key.as_mut().expect("set").database = 16;
-        assert_eq!(condition_from_wire(wait), Err(Malformed));
+        assert_eq!(condition_from_wire(wait, 1), Err(Malformed));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::{Stream, TryStreamExt};
 use rivermark_commands::batch::Part;
@@ -37,11 +38,12 @@ pub struct PeerOptions {
 pub struct PeerService {
     host: Arc<dyn LeaderEndpoint>,
     options: PeerOptions,
+    links_accepted: AtomicU64,
 }
 
 impl PeerService {
     pub fn new(host: Arc<dyn LeaderEndpoint>, options: PeerOptions) -> Arc<Self> {
-        Arc::new(Self { host, options })
+        Arc::new(Self { host, options, links_accepted: AtomicU64::new(0) })
     }
 
     pub fn grpc(self: &Arc<Self>) -> PeerServer<Self> {
@@ -66,6 +68,7 @@ impl PeerService {
         let queue = Arc::new(AnswerQueue::default());
         let (events, wait_events) = mpsc::unbounded_channel();
         let handler = LinkHandler {
+            number: self.links_accepted.fetch_add(1, Ordering::Relaxed),
             host: Arc::clone(&self.host),
             queue: Arc::clone(&queue),
             guards: HashMap::new(),
@@ -120,6 +123,7 @@ impl Peer for PeerService {
 
 /// Serves the link of one peer.
 struct LinkHandler {
+    number: u64,
     host: Arc<dyn LeaderEndpoint>,
     queue: Arc<AnswerQueue>,
     /// The peer's blocked readers by tag. Dropping a guard cancels the wait.
@@ -161,7 +165,7 @@ impl LinkHandler {
         match request.verb {
             Some(Verb::Propose(propose)) => self.propose(tag, shard, propose).await,
             Some(Verb::Query(query)) => self.query(tag, shard, &query),
-            Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait) {
+            Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait, self.number) {
                 Ok(condition) => {
                     let guard = self.host.park(shard, condition, tag, self.events.clone());
                     self.guards.insert(tag, guard);
@@ -171,6 +175,11 @@ impl LinkHandler {
             Some(Verb::Rearm(_)) => {
                 if let Some(guard) = self.guards.get(&tag) {
                     guard.rearm();
+                }
+            }
+            Some(Verb::Submitted(_)) => {
+                if let Some(guard) = self.guards.get(&tag) {
+                    guard.submitted();
                 }
             }
             Some(Verb::Cancel(_)) => drop(self.guards.remove(&tag)),
@@ -230,12 +239,11 @@ impl LinkHandler {
     fn forward_wait_event(&mut self, tag: u64, event: WaitEvent) {
         let answer = match event {
             WaitEvent::Woken(_) | WaitEvent::GroupRemoved(_) if !self.guards.contains_key(&tag) => return,
-            WaitEvent::Woken(bytes) => {
-                wire::answer::Answer::Woken(wire::Woken { removed_group: None, reply_bytes: bytes as u64 })
-            }
-            WaitEvent::GroupRemoved(index) => {
-                wire::answer::Answer::Woken(wire::Woken { removed_group: Some(index), reply_bytes: 0 })
-            }
+            WaitEvent::Woken(wakeup) => wire::answer::Answer::Woken(messages::wakeup_to_wire(wakeup)),
+            WaitEvent::GroupRemoved(index) => wire::answer::Answer::Woken(wire::Woken {
+                removed_group: Some(index),
+                ..wire::Woken::default()
+            }),
             WaitEvent::Moved { leader } => {
                 self.guards.remove(&tag);
                 let leader = messages::leader_to_wire(leader);

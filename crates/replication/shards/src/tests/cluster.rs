@@ -274,7 +274,7 @@ async fn blocked_read(
     let condition = WaitCondition::Group(GroupWait { claim_min_idle_ms, ..group_wait(consumer) });
     let mut wait = clients.wait(vec![(SHARD, condition)], None);
     loop {
-        assert_eq!(wait.woken().await, Wake::Woken);
+        assert!(matches!(wait.woken().await, Wake::Woken(_)));
         let command = read_group(consumer, claim_min_idle_ms);
         let mut outcomes = clients.submit(SHARD, vec![command]).await.expect("a leader");
         match outcomes.remove(0) {
@@ -411,7 +411,7 @@ fn a_reader_is_woken_when_an_add_is_submitted() {
             }
         };
         tokio::select! {
-            wake = tokio::time::timeout(TIMEOUT, wait.woken()) => assert_eq!(wake, Ok(Wake::Woken)),
+            wake = tokio::time::timeout(TIMEOUT, wait.woken()) => assert!(matches!(wake, Ok(Wake::Woken(_)))),
             () = adding => {}
         }
     });

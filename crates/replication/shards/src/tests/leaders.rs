@@ -23,7 +23,8 @@ use tokio_stream::wrappers::WatchStream;
 
 use crate::ShardDirectory;
 use crate::endpoint::{
-    LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitEvent, WaitGuard,
+    LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitEvent,
+    WaitGuard, Wakeup,
 };
 
 pub(super) const NODES: u64 = 3;
@@ -273,7 +274,7 @@ impl LeaderEndpoint for Endpoint {
         let leader = *self.cluster.leader.borrow();
         let event = match self.leads() {
             true if self.cluster.is_next(LeaderAction::Malformed) => WaitEvent::NotUnderstood,
-            true => WaitEvent::Woken(7),
+            true => WaitEvent::Woken(Wakeup::default()),
             false => WaitEvent::Moved { leader },
         };
         events.send((tag, event)).expect("listened to");

@@ -358,7 +358,7 @@ fn queries_and_waits_follow_the_leader() {
             assert_eq!(answer, Ok(vec![Outcome::Integer(0)]));
             let condition = WaitCondition::Entries(vec![(key("s"), Default::default())]);
             let mut wait = clients.wait(vec![(SHARD, condition)], None);
-            assert_eq!(wait.woken().await, Wake::Woken);
+            assert!(matches!(wait.woken().await, Wake::Woken(_)));
         }
         cluster.set_leader(None);
         let late = clients.query(SHARD, vec![Query::XLen(key("s"))]).await;

@@ -6,11 +6,12 @@ use rivermark_commands::Effect;
 use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::value::ValueType;
 use rivermark_types::ConsumerName;
+use rivermark_types::limits::POPS_WOKEN_MAX;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
 use crate::blocking::waiters::{MachineView, Waiters};
-use crate::endpoint::{GroupWait, PopWait, WaitCondition, WaiterId};
+use crate::endpoint::{GroupWait, PopSource, PopWait, WaitCondition, WaiterId};
 
 /// A model in which streams are counters: entry n has the id n-0, and a group has received all entries up to its cursor.
 #[derive(Debug, Default)]
@@ -338,7 +339,7 @@ fn pops_wake_in_the_order_of_arrival_and_only_for_their_elements() {
     let mut streams = Streams::default();
     for kind in [ValueType::SortedSet, ValueType::List, ValueType::List, ValueType::List] {
         let (_, woken) = waiters.register(
-            WaitCondition::Pop(PopWait { keys: vec![key(0)], kind }, Instant::now()),
+            WaitCondition::Pop(PopWait { keys: vec![key(0)], kind }, Instant::now(), PopSource::Local),
             &streams,
             soon(),
         );
@@ -359,12 +360,68 @@ fn pops_that_come_from_another_leader_wake_in_their_old_order() {
     waiters.hold_pops(now);
     for waited_s in [1, 3, 2] {
         let wait = PopWait { keys: vec![key(0)], kind: ValueType::List };
+        let since = now - Duration::from_secs(waited_s);
         let (_, woken) =
-            waiters.register(WaitCondition::Pop(wait, now - Duration::from_secs(waited_s)), &streams, soon());
+            waiters.register(WaitCondition::Pop(wait, since, PopSource::Local), &streams, soon());
         assert_eq!(ids_of(woken), NOBODY);
     }
     assert_eq!(waiters.next_overdue(), Some(now));
-    assert_eq!(ids_of(waiters.expire(now, &streams, soon())), [2]);
-    assert_eq!(ids_of(waiters.cancel(WaiterId(2), &streams, soon())), [3]);
-    assert_eq!(ids_of(waiters.cancel(WaiterId(3), &streams, soon())), [1]);
+    assert_eq!(ids_of(waiters.expire(now, &streams, soon())), [2, 3, 1]);
+}
+
+fn pop_from(source: PopSource) -> WaitCondition {
+    WaitCondition::Pop(PopWait { keys: vec![key(1), key(0)], kind: ValueType::List }, Instant::now(), source)
+}
+
+#[test]
+fn pops_of_one_router_wake_together_and_those_of_the_next_when_these_are_submitted() {
+    use PopSource::{Link, Local, Unordered};
+    let mut waiters = Waiters::default();
+    let mut streams = Streams::default();
+    for source in [Local, Local, Link(1), Unordered, Unordered, Local, Local] {
+        waiters.register(pop_from(source), &streams, soon());
+    }
+    streams.list_lengths.insert(key(0), 6);
+    assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [1, 2]);
+    assert_eq!(waiters.pop_grant(WaiterId(1)).map(|grant| (grant.key, grant.must_report)), Some((1, true)));
+    for (submitted, woken) in [(2, &NOBODY[..]), (1, &[3]), (3, &[4])] {
+        assert_eq!(ids_of(waiters.submitted(WaiterId(submitted), &streams, soon())), woken);
+    }
+    // A router of an earlier release reports nothing, so the next pop waits until this one is served.
+    for (served, woken) in [(4, 5), (5, 6)] {
+        *streams.list_lengths.get_mut(&key(0)).expect("inserted") -= 1;
+        assert_eq!(ids_of(waiters.cancel(WaiterId(served), &streams, soon())), [woken]);
+    }
+    assert!(!waiters.pop_grant(WaiterId(6)).expect("woken").must_report, "no element is left for the last");
+}
+
+#[test]
+fn no_more_pops_than_the_limit_are_woken_at_once() {
+    let mut waiters = Waiters::default();
+    let mut streams = Streams::default();
+    for _ in 0..=POPS_WOKEN_MAX {
+        waiters.register(pop_from(PopSource::Local), &streams, soon());
+    }
+    streams.list_lengths.insert(key(0), 2 * POPS_WOKEN_MAX);
+    assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))).len() as u64, POPS_WOKEN_MAX);
+    assert_eq!(ids_of(waiters.cancel(WaiterId(1), &streams, soon())), [POPS_WOKEN_MAX + 1]);
+}
+
+#[test]
+fn a_reader_had_to_wait_unless_something_was_committed_for_it() {
+    let mut waiters = Waiters::default();
+    let mut streams = Streams::default();
+    streams.list_lengths.insert(key(0), 1);
+    let stream = streams.all.entry(key(2)).or_default();
+    stream.groups.insert(group(0), Group::default());
+    stream.submitted = 1;
+    for (case, condition, expected) in [
+        ("an element is there", pop_from(PopSource::Local), false),
+        ("it is reserved for another pop", pop_from(PopSource::Local), true),
+        ("an XADD is only submitted", of_group(&[2], None), true),
+        ("the group is missing", of_group(&[3], None), false),
+    ] {
+        let (id, _) = waiters.register(condition, &streams, soon());
+        assert_eq!(waiters.had_to_wait(id), expected, "{case}");
+    }
 }

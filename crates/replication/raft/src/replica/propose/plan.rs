@@ -65,8 +65,8 @@ pub(crate) struct Plan {
     /// When the first of a series of refusals was settled.
     refused_since: Option<Instant>,
     paused_until: Option<Instant>,
-    /// Whether the last batch had scripts. The next one is likely to, so it grows until nothing is in flight.
-    pub(crate) has_scripts: bool,
+    /// Lower while batches have scripts. The next one is likely to have some too, so it grows meanwhile.
+    pub(crate) in_flight_max: usize,
 }
 
 impl Plan {
@@ -77,7 +77,7 @@ impl Plan {
             steady_from: 0,
             refused_since: None,
             paused_until: None,
-            has_scripts: false,
+            in_flight_max: BATCHES_IN_FLIGHT_MAX,
         }
     }
 
@@ -107,7 +107,7 @@ impl Plan {
         if is_steady {
             self.refused_since = None;
         }
-        let in_flight_max = if is_steady && !self.has_scripts { BATCHES_IN_FLIGHT_MAX } else { 1 };
+        let in_flight_max = if is_steady { self.in_flight_max } else { 1 };
         if !at.has_waiting || at.in_flight >= in_flight_max {
             return Step::Wait(None);
         }

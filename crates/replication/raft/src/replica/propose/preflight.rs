@@ -32,6 +32,13 @@ type Attempt<T> =
 /// The number of a batch; `None` for the one that makes deadlines take effect.
 pub(super) type BatchNumber = Option<u64>;
 
+pub(super) enum Scripts {
+    /// The payload with their writes.
+    Ran(Bytes),
+    /// They cannot run before the batches in flight are applied.
+    MustWait,
+}
+
 pub(crate) struct Preflight {
     history: Arc<ReplicaHistory>,
     cell: Arc<MachineCell>,
@@ -170,19 +177,32 @@ impl Preflight {
             && self.scripts.as_ref().is_some_and(|runner| runner.has_scripts(payload))
     }
 
-    /// Replaces the scripts by their writes, once the log is applied up to `log_next`. `None` if the node is stopping.
-    pub(super) async fn run_scripts(&mut self, payload: Bytes, log_next: u64) -> Option<Bytes> {
-        let mut applied_next = self.cell.applied_next();
-        applied_next.wait_for(|next| *next >= log_next).await.ok()?;
-        // The batch without a number is the one for expired keys and timers.
-        while self.queue.is_in_flight(None) {
-            let _ = timeout(EXPIRY_POLL_INTERVAL, applied_next.changed()).await;
+    pub(super) fn can_run_ahead(&self) -> bool {
+        self.cell.read(StateMachine::can_run_ahead)
+    }
+
+    /// Replaces the scripts by their writes: once the log is applied up to `log_next`, or without that, behind the batches in flight.
+    /// `None` if the node is stopping.
+    pub(super) async fn run_scripts(&mut self, payload: Bytes, log_next: Option<u64>) -> Option<Scripts> {
+        if let Some(log_next) = log_next {
+            let mut applied_next = self.cell.applied_next();
+            applied_next.wait_for(|next| *next >= log_next).await.ok()?;
+            // The batch without a number is the one for expired keys and timers.
+            while self.queue.is_in_flight(None) {
+                let _ = timeout(EXPIRY_POLL_INTERVAL, applied_next.changed()).await;
+            }
         }
         let runner = self.scripts.clone()?;
         let kill_switch = Arc::default();
         let _running = RunningScripts::begin(Arc::clone(&self.queue), Arc::clone(&kill_switch));
-        self.try_on_fork(Arc::new(move |fork, _, unreadable, blobs| {
-            runner.evaluate(fork, &payload, unreadable, blobs, &kill_switch)
+        self.try_on_fork(Arc::new(move |fork, earlier, unreadable, blobs| {
+            let run = |machine: &dyn StateMachine| {
+                runner.evaluate(machine, &payload, unreadable, blobs, &kill_switch).map(Scripts::Ran)
+            };
+            if earlier.is_empty() || mutants::is_on(Mutant::AcceptMisplacedScript) {
+                return run(fork);
+            }
+            fork.fork_behind(earlier, blobs).map_or(Ok(Scripts::MustWait), |behind| run(&*behind))
         }))
         .await
     }

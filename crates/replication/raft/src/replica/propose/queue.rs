@@ -349,15 +349,16 @@ impl QueueState {
         parts
     }
 
-    /// Undoes [`Self::take_batch`] if earlier batches are in flight or were refused. Returns whether it did.
-    pub(crate) fn put_back_unless_alone(&mut self, number: u64) -> bool {
-        if self.in_flight.len() <= 1 && self.refused.is_empty() {
-            return false;
-        }
+    /// Whether the only batch in flight is the one that was taken last, and none was refused.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.in_flight.len() <= 1 && self.refused.is_empty()
+    }
+
+    /// Undoes [`Self::take_batch`].
+    pub(crate) fn put_back(&mut self, number: u64) {
         for waiting in self.in_flight.remove(&number).unwrap_or_default().into_iter().rev() {
             self.push_front(waiting);
         }
-        true
     }
 
     /// Puts the refused batches from number `retry_from` on back at the front of the queue, in their order, and returns the

@@ -8,11 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_commands::{Batch, BatchBuilder, PartBuilder, Substitute};
-use rivermark_tasks::Ticker;
-use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_types::limits::{BATCHES_IN_FLIGHT_MAX, SCRIPT_BATCHES_IN_FLIGHT_MAX};
 use rivermark_types::{SessionId, ShardId};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval};
 use tokio_util::sync::CancellationToken;
 
 use super::queue::Flag;
@@ -20,7 +19,7 @@ use crate::error::ProposeError;
 use crate::replica::apply::Raft;
 use crate::replica::leadership::Leadership;
 use crate::replica::propose::plan::{Plan, Step};
-use crate::replica::propose::preflight::{BatchNumber, Preflight};
+use crate::replica::propose::preflight::{BatchNumber, Preflight, Scripts};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::stamps::{SETTLE_POLL_INTERVAL, Stamps};
 use crate::type_config::{ClientWriteResult, Completion, Payload};
@@ -40,7 +39,7 @@ pub(crate) struct Proposer {
     pub(crate) stamps: Arc<Stamps>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Determines when a leader sends heartbeats and checks the machine's deadlines.
-    pub(crate) ticker: Ticker,
+    pub(crate) heartbeats: Interval,
     pub(crate) plan: Plan,
     pub(crate) preflight: Preflight,
     pub(crate) stopping: CancellationToken,
@@ -83,14 +82,13 @@ impl Proposer {
     /// Runs until the replica stops.
     pub(crate) async fn run(mut self) {
         let queue = Arc::clone(&self.queue);
-        let mut heartbeats = self.ticker.heartbeats();
         let mut wake_at = None;
         let mut timer = DeadlineTimer { check_at: None, not_before: Instant::now() };
         loop {
             let leads = self.leadership.borrow().is_local_leader;
             let wake = tokio::select! {
                 _ = queue.wake.notified() => Wake::Work,
-                _ = heartbeats.tick(), if leads => Wake::Heartbeat,
+                _ = self.heartbeats.tick(), if leads => Wake::Heartbeat,
                 changed = self.leadership.changed() => if changed.is_ok() { Wake::Leadership } else { break },
                 _ = sleep_until(wake_at) => Wake::Work,
                 _ = sleep_until(timer.check_at) => Wake::Deadlines,
@@ -195,37 +193,41 @@ impl Proposer {
             builder.push_encoded_part(&part.bytes);
         }
         let payload = builder.finish();
-        self.plan.has_scripts = self.preflight.must_run_scripts(&payload);
-        if self.plan.has_scripts {
+        if self.preflight.must_run_scripts(&payload) {
             Box::pin(self.propose_scripts(number, payload)).await
         } else {
+            self.plan.in_flight_max = BATCHES_IN_FLIGHT_MAX;
             self.write(number, payload).await
         }
     }
 
     async fn propose_scripts(&mut self, number: u64, payload: Bytes) -> Result<(), ProposeError> {
         let queue = Arc::clone(&self.queue);
-        if mutants::is_on(Mutant::AcceptMisplacedScript) {
-            self.plan.has_scripts = false;
-        } else if queue.state.lock().put_back_unless_alone(number) {
-            // It is proposed again once nothing is in flight, because `plan.has_scripts` allows only one batch.
+        let can_run_ahead = self.preflight.can_run_ahead();
+        self.plan.in_flight_max = if can_run_ahead { SCRIPT_BATCHES_IN_FLIGHT_MAX } else { 1 };
+        let is_alone = queue.state.lock().is_alone();
+        if !is_alone && !can_run_ahead {
+            self.propose_later(number);
             return Ok(());
         }
-        let log_next = if mutants::is_on(Mutant::AcceptMisplacedScript) { 0 } else { self.log_next() };
-        debug_assert!(
-            queue.load().1 <= 1 || mutants::is_on(Mutant::AcceptMisplacedScript),
-            "a batch with scripts is the only one in flight"
-        );
+        let log_next = is_alone.then(|| self.log_next());
         let term = self.term();
-        let evaluated = term.run(async {
+        let evaluated = term.run(&mut self.heartbeats, async {
             let gate = queue.checkpoint_gate.write().await;
             Some((self.preflight.run_scripts(payload, log_next).await?, gate))
         });
-        let Some((payload, _gate)) = evaluated.await.flatten() else {
-            self.give_back(Some(number));
-            return Ok(());
-        };
-        self.write(number, payload).await
+        match evaluated.await.flatten() {
+            Some((Scripts::Ran(payload), _gate)) => return self.write(number, payload).await,
+            Some((Scripts::MustWait, _)) => self.propose_later(number),
+            None => self.give_back(Some(number)),
+        }
+        Ok(())
+    }
+
+    /// The parts of the batch are proposed again once nothing is in flight.
+    fn propose_later(&mut self, number: u64) {
+        self.plan.in_flight_max = 1;
+        self.queue.state.lock().put_back(number);
     }
 
     async fn write(&mut self, number: u64, payload: Bytes) -> Result<(), ProposeError> {
@@ -248,7 +250,9 @@ impl Proposer {
     }
 
     async fn prefetch_or_dry_run(&mut self, number: BatchNumber, payload: Bytes) -> Option<Bytes> {
-        let Some(substitute) = self.term().run(self.preflight.prefetch_or_dry_run(&payload)).await else {
+        let term = self.term();
+        let checked = term.run(&mut self.heartbeats, self.preflight.prefetch_or_dry_run(&payload));
+        let Some(substitute) = checked.await else {
             self.give_back(number);
             return None;
         };
@@ -281,7 +285,6 @@ impl Proposer {
     fn term(&self) -> LeaderTerm {
         LeaderTerm {
             raft: self.raft.clone(),
-            ticker: self.ticker,
             leadership: self.leadership.clone(),
             stopping: self.stopping.clone(),
         }
@@ -311,16 +314,14 @@ impl Proposer {
 /// What a leader needs to stay one while its proposer is busy.
 struct LeaderTerm {
     raft: Raft,
-    ticker: Ticker,
     leadership: watch::Receiver<Leadership>,
     stopping: CancellationToken,
 }
 
 impl LeaderTerm {
-    /// Sends heartbeats while work is done. `None` if the term ends first: the disk may hang.
-    async fn run<T>(self, work: impl Future<Output = T>) -> Option<T> {
-        let Self { raft, ticker, mut leadership, stopping } = self;
-        let mut heartbeats = ticker.heartbeats();
+    /// Sends the heartbeats that become due while work is done. `None` if the term ends first: the disk may hang.
+    async fn run<T>(self, heartbeats: &mut Interval, work: impl Future<Output = T>) -> Option<T> {
+        let Self { raft, mut leadership, stopping } = self;
         let term = leadership.borrow().term;
         let mut work = pin!(work);
         let mut term_ended = pin!(async {

@@ -1,0 +1,101 @@
+//! Workers that wait: their pops share commits, and a worker that had to wait defers the first attempt of its next read.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use rivermark_tests::Reply as Wire;
+use rivermark_tests::resp::encode;
+use rivermark_workload::Connection;
+use tokio::time::sleep;
+
+use super::Finding;
+use crate::clients::connect;
+use crate::final_checks::ask;
+
+/// Long enough for a read to reach the leader's queue.
+const BLOCK_TIME: Duration = Duration::from_millis(300);
+/// Far shorter than the time for which a first attempt is deferred.
+const MOMENT: Duration = Duration::from_millis(15);
+/// The workers' nodes, as offsets. Some follow each other on one node, and some alternate.
+const WORKERS: [u64; 12] = [0, 0, 0, 0, 1, 2, 0, 1, 1, 1, 2, 0];
+const BURSTS: u64 = 3;
+
+pub async fn check(nodes: u64) -> Finding {
+    for first in 0..BURSTS {
+        let node = first % nodes + 1;
+        let findings = [
+            serve_burst(nodes, first).await?,
+            read_after_deletion(node).await?,
+            leave_while_deferred(node).await?,
+        ];
+        if let Some(finding) = findings.into_iter().flatten().next() {
+            return Ok(Some(finding));
+        }
+    }
+    Ok(None)
+}
+
+/// The worker that blocked first gets the first job.
+async fn serve_burst(nodes: u64, first: u64) -> Finding {
+    let mut workers = Vec::new();
+    for offset in WORKERS {
+        let mut worker = connect((first + offset) % nodes + 1).await?;
+        worker.send(&encode(&["BLPOP", "burst", "0"])).await?;
+        sleep(BLOCK_TIME).await;
+        workers.push(worker);
+    }
+    let jobs: Vec<String> = (0..WORKERS.len()).map(|job| job.to_string()).collect();
+    let push: Vec<&str> = ["RPUSH", "burst"].into_iter().chain(jobs.iter().map(String::as_str)).collect();
+    ask(&mut connect(1).await?, &push).await?;
+    let mut served = Vec::new();
+    for worker in &mut workers {
+        served.extend(worker.reply().await?.items().last().and_then(Wire::text));
+    }
+    Ok((served != jobs).then(|| format!("workers that blocked in a row got the jobs {served:?}")))
+}
+
+/// Makes a connection wait for a read, so that it defers the same read next time.
+async fn wait_once(
+    reader: &mut Connection,
+    read: &[&str],
+    writer: &mut Connection,
+    write: &[&str],
+) -> Result<()> {
+    reader.send(&encode(read)).await?;
+    sleep(BLOCK_TIME).await;
+    ask(writer, write).await?;
+    reader.reply().await?;
+    Ok(())
+}
+
+/// A blocked read creates its consumer, although nothing wakes it.
+async fn read_after_deletion(node: u64) -> Finding {
+    let (mut reader, mut writer) = (connect(node).await?, connect(node).await?);
+    let read = ["XREADGROUP", "GROUP", "g", "c", "BLOCK", "0", "STREAMS", "deferred", ">"];
+    ask(&mut writer, &["XGROUP", "CREATE", "deferred", "g", "$", "MKSTREAM"]).await?;
+    wait_once(&mut reader, &read, &mut writer, &["XADD", "deferred", "*", "field", "value"]).await?;
+    ask(&mut writer, &["XGROUP", "DELCONSUMER", "deferred", "g", "c"]).await?;
+    reader.send(&encode(&read)).await?;
+    sleep(BLOCK_TIME + BLOCK_TIME).await;
+    let consumers = ask(&mut writer, &["XINFO", "CONSUMERS", "deferred", "g"]).await?;
+    ask(&mut writer, &["DEL", "deferred"]).await?;
+    Ok(consumers
+        .items()
+        .is_empty()
+        .then(|| "XINFO CONSUMERS lacks a consumer that has deferred its read".into()))
+}
+
+/// A job that is added after a worker has left stays in its list.
+async fn leave_while_deferred(node: u64) -> Finding {
+    let (mut worker, mut producer) = (connect(node).await?, connect(node).await?);
+    let (pop, push) = (["BLPOP", "left", "0"], ["RPUSH", "left", "job"]);
+    wait_once(&mut worker, &pop, &mut producer, &push).await?;
+    worker.send(&encode(&pop)).await?;
+    drop(worker);
+    sleep(MOMENT).await;
+    ask(&mut producer, &push).await?;
+    sleep(BLOCK_TIME).await;
+    let deleted = ask(&mut producer, &["DEL", "left"]).await?;
+    Ok((deleted != Wire::Integer(1))
+        .then(|| "a worker has taken a job that was added after it had left".into()))
+}
