@@ -12,13 +12,16 @@ use crate::measure::servers::{rivermark_target, start_rivermark};
 use crate::workspace::{remove_directory, root, static_cargo, target_directory};
 
 /// The loads that the first build serves, as arguments of `rivermark bench`.
-const LOADS: [&str; 6] = [
+const LOADS: [&str; 9] = [
     "--workload write --seconds 10",
     "--workload group --shape 16x16 --seconds 5",
     "--workload range --shape 16x4 --seconds 2",
     "--workload mixed --seconds 2",
     "--workload stages --seconds 2",
     "--workload request-reply --seconds 2",
+    "--workload list-queue --seconds 2",
+    "--workload script-queue --seconds 2",
+    "--workload rate-limiter --seconds 2",
 ];
 
 /// Splits off the code that the load never reached, so that the rest takes fewer pages. By default LLVM would also split off code

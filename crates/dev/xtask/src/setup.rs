@@ -214,10 +214,14 @@ mod tests {
             let [only, skip] = [only, skip].map(|names| names.iter().map(ToString::to_string).collect());
             SetupArguments { only, skip, dry_run: true }.tools()
         };
-        assert_eq!(chosen(&["nats", "python"], &[]).expect("known"), [PYTHON, tools::NATS]);
+        assert_eq!(chosen(&["cargo-deny", "python"], &[]).expect("known"), [PYTHON, tools::CARGO_DENY]);
         let usual = chosen(&[], &["ioredis", "jedis"]).expect("known");
         assert!(!usual.contains(&tools::JEDIS) && chosen(&[], &[]).expect("known").contains(&tools::JEDIS));
-        assert!(usual.contains(&PYTHON) && !usual.contains(&tools::IOREDIS) && !usual.contains(&tools::NATS));
+        assert!(
+            usual.contains(&PYTHON)
+                && !usual.contains(&tools::IOREDIS)
+                && !usual.contains(&tools::CARGO_DENY)
+        );
         let error = chosen(&[], &["iordis"]).expect_err("unknown").to_string();
         assert!(error.starts_with("there is no tool iordis") && error.contains("ioredis"), "{error}");
     }

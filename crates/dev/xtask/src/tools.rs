@@ -108,7 +108,6 @@ pub const MORE_SUITE_SOURCES: Tool = pip(
 );
 pub const NFTABLES: Tool = debian("nftables", "nft --version");
 pub const PERF: Tool = debian("linux-perf", "perf --version");
-pub const NATS: Tool = conda("nats", &["nats-server"], "nats-server");
 pub const PYTHON_BENCH: Tool = python("python-bench", "crates/tools/bench/requirements.txt");
 pub const CARGO_DENY: Tool = conda("cargo-deny", &["cargo-deny"], "cargo-deny");
 pub const CONTROL_PLANE: Tool =
@@ -123,8 +122,7 @@ pub fn for_tests() -> Vec<Tool> {
 }
 
 /// What only long searches, measurements and releases need.
-pub const OTHERS: [Tool; 7] =
-    [MORE_SUITE_SOURCES, NFTABLES, PERF, NATS, PYTHON_BENCH, CARGO_DENY, CONTROL_PLANE];
+pub const OTHERS: [Tool; 6] = [MORE_SUITE_SOURCES, NFTABLES, PERF, PYTHON_BENCH, CARGO_DENY, CONTROL_PLANE];
 
 /// The parent of the directories of all tools.
 pub fn directory() -> PathBuf {

@@ -235,6 +235,9 @@ pub struct DevArguments {
     /// Let leaders answer reads from a lease, without asking their followers
     #[arg(long)]
     pub lease_reads: bool,
+    /// Threads of each node; 0 is one for each core, as in `rivermark server` [default: the nodes divide the cores]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(..=1024))]
+    pub io_threads: Option<u16>,
     /// Log level of the nodes (their logs are in DIR/node-N.log)
     #[arg(long, default_value = "info", value_parser = |level: &str| logs::filter(level).map(|_| level.to_owned()))]
     pub log_level: String,

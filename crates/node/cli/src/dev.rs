@@ -310,7 +310,7 @@ fn configure(
         replication: REPLICATION_MAX.min(u32::from(arguments.nodes)),
         lease_reads: arguments.lease_reads,
         shutdown_ms_max: SHUTDOWN_MS_MAX,
-        io_threads: threads_per_node(arguments.nodes),
+        io_threads: arguments.io_threads.map_or_else(|| threads_per_node(arguments.nodes), usize::from),
         log_level: arguments.log_level.clone(),
         ..Access::of(node.bind).defaults()
     };

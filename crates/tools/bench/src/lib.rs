@@ -14,6 +14,7 @@ mod delivery;
 mod group;
 #[cfg(feature = "jetstream")]
 mod jetstream;
+mod list_queue;
 mod many_streams;
 mod measurement;
 mod placement;
@@ -24,6 +25,7 @@ mod reply;
 mod report;
 mod request_reply;
 mod run;
+mod script_queue;
 mod timestamped;
 mod workers;
 mod workload;

@@ -11,10 +11,15 @@ use crate::arguments::{BenchArguments, Shape, Target};
 use crate::connection::Connection;
 use crate::measurement::{Measurement, Part, Window};
 use crate::placement::Placement;
-use crate::prepare::fill;
+use crate::prepare::{fill, load_script};
 
 /// Long enough for no stream to expire while it is measured.
 const EXPIRE_SECONDS: &str = "600";
+
+const RATE_LIMITER: &str = "
+    local count = redis.call('INCR', KEYS[1])
+    if count == 1 then redis.call('EXPIRE', KEYS[1], ARGV[1]) end
+    return count";
 
 /// The commands of one operation, separated by blanks. A client sends those of a step together, and waits for their replies.
 pub struct Operation {
@@ -33,6 +38,15 @@ impl Operation {
 
     pub fn feed() -> Self {
         Self { steps: vec![vec![format!("XREVRANGE {KEY} + - COUNT 20")]], is_write: false }
+    }
+
+    pub fn get() -> Self {
+        Self { steps: vec![vec![format!("GET {KEY}")]], is_write: false }
+    }
+
+    pub async fn rate_limiter(target: &Target) -> Result<Self> {
+        let hash = load_script(target, RATE_LIMITER).await?;
+        Ok(Self { steps: vec![vec![format!("EVALSHA {hash} 1 {KEY} 60")]], is_write: true })
     }
 
     pub fn expiring(arguments: &BenchArguments) -> Self {

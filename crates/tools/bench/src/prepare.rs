@@ -7,7 +7,7 @@ use rivermark_resp::encode;
 
 use crate::arguments::{BenchArguments, Target};
 use crate::connection::Connection;
-use crate::reply::{entries, number};
+use crate::reply::{entries, number, strings};
 
 /// The group that is measured.
 pub const GROUP: &str = "bench";
@@ -38,6 +38,23 @@ pub async fn fill(target: &Target, arguments: &BenchArguments, entries: u64) -> 
     let groups = keys.iter().flat_map(|key| (0..arguments.groups).map(move |group| create(key, group)));
     // The groups may exist from an earlier round.
     send_all(&mut connection, groups).await.map(drop)
+}
+
+/// Gives each key a string instead of a stream.
+pub async fn set_strings(target: &Target, arguments: &BenchArguments) -> Result<()> {
+    let mut connection = Connection::open(target.address(0)).await?;
+    let value = arguments.value();
+    let commands = (0..arguments.streams()).map(|number| encode(&["SET", &arguments.key(number), &value]));
+    let errors = send_all(&mut connection, commands).await?;
+    ensure!(errors == 0, "the server refused {errors} SETs while the strings were written");
+    Ok(())
+}
+
+/// Returns the script's hash.
+pub async fn load_script(target: &Target, source: &str) -> Result<String> {
+    let reply = Connection::open(target.address(0)).await?.call(&["SCRIPT", "LOAD", source]).await?;
+    let hash = *strings(&reply).first().context("SCRIPT LOAD did not return a hash")?;
+    Ok(str::from_utf8(hash)?.to_owned())
 }
 
 /// Returns how many of the replies were errors.

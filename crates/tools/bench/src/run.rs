@@ -9,9 +9,13 @@ use crate::arguments::{BenchArguments, Protocol, Shape, Target};
 use crate::many_streams::Operation;
 use crate::measurement::Measurement;
 use crate::report::{Row, print_json, print_table};
+use crate::request_reply::Acks;
 use crate::workers::Finish;
 use crate::workload::Workload;
-use crate::{chat, delivery, group, many_streams, range, replay, request_reply, workers, write};
+use crate::{
+    chat, delivery, group, list_queue, many_streams, prepare, range, replay, request_reply, script_queue,
+    workers, write,
+};
 
 pub fn run(arguments: &BenchArguments) -> Pin<Box<dyn Future<Output = Result<()>> + '_>> {
     // An async function is compiled in the crate that polls it, and the command line is not optimised.
@@ -74,7 +78,15 @@ async fn measure_resp(target: &Target, shape: Shape, arguments: &BenchArguments)
         Workload::AckAndRead => workers::measure(target, shape, arguments, Finish::WithNextRead).await,
         Workload::Workers => workers::measure(target, shape, arguments, Finish::Acknowledge).await,
         Workload::Stages => workers::measure(target, shape, arguments, Finish::PassOn).await,
-        Workload::RequestReply => request_reply::measure(target, shape, arguments).await,
+        Workload::RequestReply => request_reply::measure(target, shape, arguments, Acks::None).await,
+        Workload::RequestReplyAck => request_reply::measure(target, shape, arguments, Acks::Sent).await,
+        Workload::ListQueue => list_queue::measure(target, shape, arguments).await,
+        Workload::ScriptQueue => script_queue::measure(target, shape, arguments).await,
+        Workload::RateLimiter => on_many_streams(Operation::rate_limiter(target).await?).await,
+        Workload::Get => {
+            prepare::set_strings(target, arguments).await?;
+            on_many_streams(Operation::get()).await
+        }
         Workload::Chat => chat::measure(target, shape, arguments).await,
         Workload::Replay => replay::measure(target, shape, arguments).await,
     }

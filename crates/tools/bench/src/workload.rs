@@ -36,6 +36,16 @@ pub enum Workload {
     Transactions,
     /// Workers that send each XACK together with a blocking XREADGROUP COUNT 1.
     AckAndRead,
+    /// Like `request-reply`, but without NOACK: each XADD is followed by an XACK.
+    RequestReplyAck,
+    /// Bursts of RPUSH, with one job for each of the workers that are blocked in BLPOP.
+    ListQueue,
+    /// BullMQ's pattern: one script adds a job, one takes it, and one finishes it.
+    ScriptQueue,
+    /// A script that counts the calls of a user within a minute.
+    RateLimiter,
+    /// GET of a random one of many strings.
+    Get,
 }
 
 pub struct Defaults {
@@ -73,7 +83,11 @@ impl Workload {
             Self::Workers | Self::Stages | Self::AckAndRead => {
                 Defaults { fill: 200_000, ..own("bench:jobs:", &[(16, 1)], 1) }
             }
-            Self::RequestReply => own("bench:requests:", &[(1, 1)], 1),
+            Self::RequestReply | Self::RequestReplyAck => own("bench:requests:", &[(1, 1)], 1),
+            Self::ListQueue => own("bench:list:", &[(32, 1)], 1),
+            Self::ScriptQueue => own("bench:script-queue:", &[(1, 1)], 1),
+            Self::RateLimiter => own("bench:limit:", &[(50, 1)], 1),
+            Self::Get => own("bench:string:", &[(50, 1)], 10_000),
             Self::Chat => Defaults { maxlen: 1000, ..own("bench:chat:", &[(500, 1)], 5) },
             Self::Replay => Defaults { fill: 500_000, ..own("bench:replay:", &[(2, 1)], 1) },
             Self::Large => {
@@ -103,7 +117,13 @@ impl Workload {
             Self::AckAndRead => "jobs read and acked; latency of an XACK with the next read",
             Self::Workers => "jobs read and acked; latency of an XACK",
             Self::Stages => "jobs read and passed on; latency of a transaction",
-            Self::RequestReply => {
+            Self::ListQueue => {
+                "jobs taken by blocked workers; latency from before a burst to its last delivery"
+            }
+            Self::ScriptQueue => "jobs added, taken and finished; latency of the three scripts together",
+            Self::RateLimiter => "calls of the script; latency from sending a pipeline to its last reply",
+            Self::Get => "GET; latency from sending a pipeline to its last reply",
+            Self::RequestReply | Self::RequestReplyAck => {
                 "round trips; latency from before a request's XADD to the delivery of its reply"
             }
             Self::Chat => "entries delivered to readers; latency from before an entry's XADD to its delivery",

@@ -19,7 +19,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 
 use self::report::Window;
-use self::targets::{Target, Targets};
+use self::targets::{Layout, Target, Targets};
 use self::uses::USES;
 use crate::measure::launchers::{Disk, SYNC_DELAY};
 use crate::tools::{IPROUTE, require};
@@ -41,21 +41,27 @@ pub struct BenchArguments {
     /// Let the cluster's leaders serve reads under a lease.
     #[arg(long)]
     lease_reads: bool,
+    /// Threads of each node; 0 is one for each core, as in `rivermark server`. Without it, the nodes divide the cores.
+    #[arg(long, value_name = "COUNT")]
+    io_threads: Option<u16>,
     /// Measure this binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
     /// Also measure a cluster of this other build.
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
-    /// Also measure a cluster with this many shards. The clients of a single shard connect to its leader.
+    /// Also measure a cluster with this many shards. A single shard is measured with clients at its leader, and at any node.
     #[arg(long, value_name = "SHARDS", default_value_t = 1)]
     against_shards: u16,
     /// Instead of rates: count the round trips between servers and the syncs that one client waits for in a row.
-    #[arg(long, conflicts_with_all = ["against", "nodes", "shards", "lease_reads", "baseline", "against_shards", "slow_disk", "only", "rest"])]
+    #[arg(long, conflicts_with_all = ["against", "nodes", "shards", "lease_reads", "io_threads", "baseline", "against_shards", "slow_disk", "only", "rest"])]
     hops: bool,
     /// Add 1 ms to every fsync and fdatasync of all servers, as on cloud disks.
     #[arg(long)]
     slow_disk: bool,
+    /// Let each node of Rivermark write its log at this many kB per second, so that its disk is the bottleneck.
+    #[arg(long, value_name = "KB_PER_SECOND", conflicts_with_all = ["slow_disk", "hops"])]
+    throttle_log: Option<u32>,
     /// Generate the load with this program's `bench`, if `--binary` is too old for that.
     #[arg(long, value_name = "BINARY")]
     generator: Option<PathBuf>,
@@ -124,26 +130,36 @@ fn start_targets(arguments: &BenchArguments, binary: &Path) -> Result<Vec<Target
     if arguments.slow_disk {
         println!("every fsync and fdatasync of every server is delayed by {SYNC_DELAY:?}");
     }
-    let mut targets =
-        Targets::new(data, if arguments.slow_disk { Disk::slow(SYNC_DELAY)? } else { Disk::Normal });
+    let disk = match arguments.throttle_log {
+        Some(kb_per_second) => Disk::throttled(kb_per_second)?,
+        None if arguments.slow_disk => Disk::slow(SYNC_DELAY)?,
+        None => Disk::Normal,
+    };
+    let mut targets = Targets::new(data, disk);
     for peer in Peer::value_variants().iter().filter(|peer| arguments.against.contains(peer)) {
         match peer {
             Peer::Redis => targets.start_redis()?,
             Peer::Nats => targets.start_nats()?,
         }
     }
-    let mut start = |name: &str, binary: &Path, shards: u16| {
-        targets.start_rivermark(name, binary, arguments.nodes, shards, arguments.lease_reads)
-    };
+    let BenchArguments { nodes, shards, lease_reads, io_threads, against_shards, .. } = *arguments;
+    let layout = Layout { nodes, shards, lease_reads, io_threads, uses_any_node: false };
     if let Some(baseline) = &arguments.baseline {
         println!("the baseline is {}", baseline.display());
-        start("baseline", baseline, arguments.shards)?;
+        targets.start_rivermark("baseline", baseline, layout)?;
     }
-    let shards = arguments.against_shards;
-    if shards != arguments.shards {
-        start(&format!("rivermark-shards-{shards}"), binary, shards)?;
+    if against_shards != shards {
+        let other = Layout { shards: against_shards, ..layout };
+        targets.start_rivermark(&format!("rivermark-shards-{against_shards}"), binary, other)?;
+        if against_shards == 1 && nodes > 1 {
+            targets.start_rivermark(
+                "rivermark-shards-1-any-node",
+                binary,
+                Layout { uses_any_node: true, ..other },
+            )?;
+        }
     }
-    start("rivermark", binary, arguments.shards)?;
+    targets.start_rivermark("rivermark", binary, layout)?;
     Ok(targets.started)
 }
 

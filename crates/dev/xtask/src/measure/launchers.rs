@@ -30,20 +30,24 @@ fn compile(name: &str) -> Result<PathBuf> {
 /// The disk that servers are started with.
 pub enum Disk {
     Normal,
-    /// With the path of the launcher, and the time that it adds to each sync.
-    Slow(PathBuf, Duration),
+    /// With the path of the launcher, the time that it adds to each sync, and the kB per second of each node's log, or 0.
+    Slow(PathBuf, Duration, u32),
 }
 
 impl Disk {
     pub fn slow(delay: Duration) -> Result<Self> {
-        Ok(Self::Slow(compile("slow_disk")?, delay))
+        Ok(Self::Slow(compile("slow_disk")?, delay, 0))
+    }
+
+    pub fn throttled(kb_per_second: u32) -> Result<Self> {
+        Ok(Self::Slow(compile("slow_disk")?, Duration::ZERO, kb_per_second))
     }
 
     /// A command that runs `program` on this disk. The process that it starts is the program itself.
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
-        let Self::Slow(launcher, delay) = self else { return Command::new(program.as_ref()) };
+        let Self::Slow(launcher, delay, kb_per_second) = self else { return Command::new(program.as_ref()) };
         let mut command = Command::new(launcher);
-        command.arg(delay.as_micros().to_string()).arg(program.as_ref());
+        command.arg(delay.as_micros().to_string()).arg(kb_per_second.to_string()).arg(program.as_ref());
         command
     }
 }

@@ -27,7 +27,7 @@ const NODES: u16 = 3;
 const RPC_PORT_OFFSET: u16 = 10_000;
 
 /// Each workload with its shape and its number of streams.
-const USES: [(&str, &str, &str); 10] = [
+const USES: [(&str, &str, &str); 13] = [
     ("write", "1x1", "1"),
     ("workers", "1x1", "1"),
     ("feed", "1x1", "1"),
@@ -38,6 +38,9 @@ const USES: [(&str, &str, &str); 10] = [
     ("transactions", "1x6", "1"),
     ("ack-and-read", "1x1", "1"),
     ("request-reply", "1x1", "1"),
+    ("request-reply-ack", "1x1", "1"),
+    ("list-queue", "8x1", "1"),
+    ("script-queue", "1x1", "1"),
 ];
 
 /// Each column with its number of shards, or `None` for Redis.

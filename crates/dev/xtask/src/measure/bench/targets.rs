@@ -90,6 +90,17 @@ fn applied_log_entries(port: u16) -> Result<u64> {
     Ok(offset.context("INFO has no master_repl_offset")?.parse()?)
 }
 
+/// A cluster, and where its clients connect.
+#[derive(Clone, Copy)]
+pub struct Layout {
+    pub nodes: u16,
+    pub shards: u16,
+    pub lease_reads: bool,
+    pub io_threads: Option<u16>,
+    /// Whether the clients of a single shard are spread over the nodes, as a load balancer would do.
+    pub uses_any_node: bool,
+}
+
 /// Starts targets on the same kind of disk.
 pub struct Targets {
     pub started: Vec<Target>,
@@ -112,20 +123,18 @@ impl Targets {
         });
     }
 
-    pub fn start_rivermark(
-        &mut self,
-        name: &str,
-        binary: &Path,
-        nodes: u16,
-        shards: u16,
-        lease_reads: bool,
-    ) -> Result<()> {
+    pub fn start_rivermark(&mut self, name: &str, binary: &Path, layout: Layout) -> Result<()> {
+        let Layout { nodes, shards, lease_reads, io_threads, uses_any_node } = layout;
         let mut dev = self.disk.command(binary);
         dev.arg("dev").args(lease_reads.then_some("--lease-reads"));
+        dev.args(io_threads.map(|threads| format!("--io-threads={threads}")));
         let first = self.next_cluster_port;
         let cluster = start_cluster_at(first, dev, &self.data.join(name), nodes, shards)?;
         self.next_cluster_port += nodes;
-        let ports = client_ports(binary, first, nodes, shards)?;
+        let mut ports = client_ports(binary, first, nodes, shards)?;
+        if uses_any_node {
+            ports = (first..first + nodes).collect();
+        }
         let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         self.add(name, &addresses.join(","), vec![cluster], Kind::Rivermark(first));
         Ok(())

@@ -1,4 +1,4 @@
-//! The rows of the table that compares Rivermark with Redis: the ordinary uses of streams.
+//! The rows of the table that compares Rivermark with Redis: the ordinary uses of streams, lists and scripts.
 
 pub struct Use {
     pub name: &'static str,
@@ -11,7 +11,7 @@ const fn row(name: &'static str, load: &'static str) -> Use {
     Use { name, load, pipeline_order: "default" }
 }
 
-pub const USES: [Use; 15] = [
+pub const USES: [Use; 20] = [
     row("activity", "--workload activity"),
     row("feed", "--workload feed"),
     row("expiring", "--workload expiring"),
@@ -22,6 +22,11 @@ pub const USES: [Use; 15] = [
     row("workers", "--workload workers"),
     row("stages", "--workload stages"),
     row("request-reply", "--workload request-reply"),
+    row("request-reply-ack", "--workload request-reply-ack"),
+    row("list-queue", "--workload list-queue"),
+    row("script-queue", "--workload script-queue"),
+    row("rate-limiter", "--workload rate-limiter"),
+    row("get", "--workload get"),
     row("chat", "--workload chat"),
     row("replay", "--workload replay"),
     row("large", "--workload large"),
