@@ -108,6 +108,28 @@ fn a_read_that_expects_to_wait_gets_the_same_replies() {
 }
 
 #[test]
+fn a_consumer_whose_attempt_was_deferred_does_not_overtake_an_older_one() {
+    let cluster = Cluster::start(1, 1);
+    let producer = &mut cluster.connect(0);
+    let read = |consumer| format!("XREADGROUP GROUP g {consumer} COUNT 1 BLOCK 0 STREAMS jobs >");
+    run(producer, "XGROUP CREATE jobs g $ MKSTREAM");
+    // The entry arrives about when the deferred attempt is made.
+    for delay_ms in 44..56 {
+        let (older, newer) = (&mut cluster.connect(0), &mut cluster.connect(0));
+        block(&cluster, newer, &read("newer"), 1);
+        run(producer, "XADD jobs * job 0");
+        newer.reply().expect("an entry");
+        block(&cluster, older, &read("older"), 1);
+        newer.send(&encode(&words(&read("newer")))).expect("sent");
+        sleep(Duration::from_millis(delay_ms));
+        for consumer in [older, newer] {
+            let id = run(producer, "XADD jobs * job 1");
+            assert_eq!(consumer.reply().expect("an entry").items()[0].items()[1].items()[0].items()[0], id);
+        }
+    }
+}
+
+#[test]
 fn a_round_of_request_and_reply_logs_no_empty_reads() {
     const ROUNDS: u64 = 50;
     let cluster = Cluster::start(NODES, 1);

@@ -8,14 +8,14 @@ use rivermark_tests::resp::encode;
 use rivermark_workload::Connection;
 use tokio::time::sleep;
 
-use super::Finding;
+use super::{Finding, entries};
 use crate::clients::connect;
 use crate::final_checks::ask;
 
 /// Long enough for a read to reach the leader's queue.
 const BLOCK_TIME: Duration = Duration::from_millis(300);
-/// Far shorter than the time for which a first attempt is deferred.
-const MOMENT: Duration = Duration::from_millis(15);
+/// Longer than a read takes to the leader, and shorter than the time for which a first attempt is deferred.
+const MOMENT: Duration = Duration::from_millis(25);
 /// The workers' nodes, as offsets. Some follow each other on one node, and some alternate.
 const WORKERS: [u64; 12] = [0, 0, 0, 0, 1, 2, 0, 1, 1, 1, 2, 0];
 const BURSTS: u64 = 3;
@@ -85,17 +85,22 @@ async fn read_after_deletion(node: u64) -> Finding {
         .then(|| "XINFO CONSUMERS lacks a consumer that has deferred its read".into()))
 }
 
-/// A job that is added after a worker has left stays in its list.
+/// An entry that is added after a consumer has left is not delivered to it.
 async fn leave_while_deferred(node: u64) -> Finding {
     let (mut worker, mut producer) = (connect(node).await?, connect(node).await?);
-    let (pop, push) = (["BLPOP", "left", "0"], ["RPUSH", "left", "job"]);
-    wait_once(&mut worker, &pop, &mut producer, &push).await?;
-    worker.send(&encode(&pop)).await?;
+    let read = ["XREADGROUP", "GROUP", "g", "c", "NOACK", "BLOCK", "0", "STREAMS", "left", ">"];
+    let add = ["XADD", "left", "*", "field", "value"];
+    ask(&mut producer, &["XGROUP", "CREATE", "left", "g", "$", "MKSTREAM"]).await?;
+    wait_once(&mut worker, &read, &mut producer, &add).await?;
+    worker.send(&encode(&read)).await?;
+    sleep(MOMENT / 8).await;
     drop(worker);
     sleep(MOMENT).await;
-    ask(&mut producer, &push).await?;
+    ask(&mut producer, &add).await?;
     sleep(BLOCK_TIME).await;
-    let deleted = ask(&mut producer, &["DEL", "left"]).await?;
-    Ok((deleted != Wire::Integer(1))
-        .then(|| "a worker has taken a job that was added after it had left".into()))
+    let left = ask(&mut producer, &["XREADGROUP", "GROUP", "g", "other", "STREAMS", "left", ">"]).await?;
+    ask(&mut producer, &["DEL", "left"]).await?;
+    Ok(entries(&left)
+        .is_empty()
+        .then(|| "a consumer has taken an entry that was added after it had left".into()))
 }

@@ -1,7 +1,8 @@
 //! Predicts that a connection's next blocking read will have to wait.
 //!
-//! The first attempt of such a read would be a log entry that finds nothing, and the next write would wait behind its sync. So the
-//! read registers its wait first, and makes the attempt when the leader wakes it, or after [`DELAY_MAX`].
+//! The first attempt of such a read would be a log entry that finds nothing, and the next write would wait behind its sync. So a
+//! read of a group registers its wait first, and makes the attempt when the leader wakes it, or after [`DELAY_MAX`]. A pop asks with a
+//! query whether its keys exist.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroU64;

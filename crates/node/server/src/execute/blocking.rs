@@ -1,7 +1,7 @@
 //! Blocking XREAD, XREADGROUP and pops.
 //!
 //! [`read`], [`read_group`] and [`pop`] make a first attempt, unless the connection has sent it with the writes before it.
-//! A pop or a read of a group that expects to wait defers it (`clients/deferral.rs`).
+//! A read of a group that expects to wait defers it, and such a pop sends a query instead (`clients/deferral.rs`).
 //! If that attempt finds nothing, [`BlockedRead::until_answered`] registers a wait at the
 //! leader of each shard, and makes another attempt whenever a leader wakes it. A wakeup carries no entries, and promises none.
 //! `shards/src/blocking/mod.rs` follows the wait to the leader and back.
@@ -54,8 +54,7 @@ pub struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Whether a pop or a read of a group defers its first attempt.
-    fn defers(&self, read: impl FnOnce() -> ReadId, deadline: Option<Instant>) -> bool {
+    fn expects_wait(&self, read: impl FnOnce() -> ReadId, deadline: Option<Instant>) -> bool {
         self.client.deferral.expects_wait(read, deadline) && !self.client.is_gone()
     }
 }
@@ -117,7 +116,7 @@ pub async fn read_group(
     let may_wait = block.is_some() && !reads_pending;
     let id =
         || ReadId::of((&read.group, &read.consumer, Vec::from_iter(read.streams.iter().map(|(key, _)| key))));
-    let first = match (may_wait && reader.defers(id, deadline), first_attempt) {
+    let first = match (may_wait && reader.expects_wait(id, deadline), first_attempt) {
         (_, Some(result)) => Some(Box::pin(finish_read(*result, |slice| shards.propose(slice))).await),
         (true, None) => None,
         (false, None) => {
@@ -135,7 +134,11 @@ pub async fn read_group(
     // The leader reserves this many entries for the reader when it wakes, so the reader must never take more.
     let share = fair_share(&read, waiter.is_shared());
     let attempt = || attempt_read_group(shards, fair_share(&share, waiter.is_shared()));
-    let waiting = BlockedRead::new(shards, &mut reader, deadline).competing(&waiter, id(), is_deferred);
+    let waiting = BlockedRead::new(shards, &mut reader, deadline).competing(
+        &waiter,
+        id(),
+        is_deferred.then_some(&read),
+    );
     waiting.until_answered(|topology| group_conditions(topology, &share), attempt).await
 }
 
@@ -151,17 +154,19 @@ pub async fn pop(
     let wait = pop_wait(&write);
     let attempt = || shards.propose(Command::MultiKey(write.clone()));
     let id = || ReadId::of(&wait.keys);
-    let first = match (reader.defers(id, deadline), first_attempt) {
-        (_, Some(result)) => Some(*result),
-        (true, None) => None,
-        (false, None) => {
+    let first = match (reader.expects_wait(id, deadline), first_attempt) {
+        (_, Some(result)) => *result,
+        // A pop that finds nothing changes nothing, so a query says as much.
+        (true, None) if shards.query(Query::Exists(wait.keys.clone())).await == Ok(Outcome::Integer(0)) => {
+            Ok(Outcome::Nil)
+        }
+        (_, None) => {
             shards.local_waiters.yield_to_oldest(&wait).await;
-            Some(attempt().await)
+            attempt().await
         }
     };
-    let is_deferred = first.is_none();
-    if let Some(result) = first.filter(|first| !first.as_ref().is_ok_and(is_empty)) {
-        return Some(result.map_or_else(Answer::from, Answer::Outcome));
+    if !first.as_ref().is_ok_and(is_empty) {
+        return Some(first.map_or_else(Answer::from, Answer::Outcome));
     }
     let since = Instant::now();
     let conditions = |topology: &Topology| {
@@ -169,7 +174,7 @@ pub async fn pop(
         Ok(vec![(shard, WaitCondition::Pop(wait.clone(), since, PopSource::Local))])
     };
     let waiter = shards.local_waiters.join(&wait);
-    let waiting = BlockedRead::new(shards, &mut reader, deadline).competing(&waiter, id(), is_deferred);
+    let waiting = BlockedRead::new(shards, &mut reader, deadline).competing(&waiter, id(), None);
     waiting.until_answered(conditions, attempt).await
 }
 

@@ -165,7 +165,7 @@ impl GroupQueue {
     /// How many readers wait or hold a grant.
     pub fn len(&self) -> u64 {
         let readers: usize = self.waiting.values().map(BTreeMap::len).sum();
-        (readers + self.pops.len() + self.granted.len()) as u64
+        (readers + self.granted.len()) as u64
     }
 
     pub fn release(&mut self, id: WaiterId) {

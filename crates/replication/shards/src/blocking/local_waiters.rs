@@ -72,7 +72,7 @@ impl LocalWaiters {
     /// Returns when the reader that has waited longest on this node has submitted its command again, or is gone.
     /// Returns immediately if nobody waits.
     pub async fn yield_to_oldest(&self, read: &dyn Competes) {
-        let called = self.readers.lock().notify_oldest(read, None);
+        let called = self.readers.lock().notify_oldest(read);
         if let Some(submitted) = called {
             // The sender is dropped, and never sends.
             let _ = submitted.await;
@@ -95,14 +95,6 @@ impl LocalWaiter<'_> {
             if self.waiters.readers.lock().is_notified(self.id) {
                 return;
             }
-        }
-    }
-
-    /// Like [`LocalWaiters::yield_to_oldest`], for a reader that has joined the queue before its first attempt.
-    pub async fn yield_to_oldest(&self) {
-        let called = self.waiters.readers.lock().notify_oldest(self.read, Some(self.id));
-        if let Some(submitted) = called {
-            let _ = submitted.await;
         }
     }
 
@@ -161,12 +153,8 @@ impl Readers {
     }
 
     /// Notifies the oldest waiter on behalf of a newer reader. Returns the channel that the newer reader must wait on.
-    fn notify_oldest(
-        &mut self,
-        read: &dyn Competes,
-        own: Option<LocalWaiterId>,
-    ) -> Option<oneshot::Receiver<Infallible>> {
-        let first = self.first(read, own).filter(|first| own.is_none_or(|own| *first < own))?;
+    fn notify_oldest(&mut self, read: &dyn Competes) -> Option<oneshot::Receiver<Infallible>> {
+        let first = self.first(read, None)?;
         let reader = self.all.get_mut(&first)?;
         let (new_reader, submitted) = oneshot::channel();
         reader.new_readers.push(new_reader);
@@ -331,7 +319,7 @@ mod tests {
         for end in ends {
             let mut readers = Readers::default();
             let first = readers.join(&read).0;
-            let mut submitted = readers.notify_oldest(&read, None).expect("a reader waits");
+            let mut submitted = readers.notify_oldest(&read).expect("a reader waits");
             assert!(readers.is_notified(first));
             assert_eq!(submitted.try_recv(), Err(oneshot::error::TryRecvError::Empty));
             end(&mut readers, first);
@@ -353,15 +341,6 @@ mod tests {
             readers.submitted(next);
         }
         assert!(!readers.is_behind_older(third, 1));
-    }
-
-    #[test]
-    fn a_reader_in_the_queue_yields_only_to_an_older_one() {
-        let mut readers = Readers::default();
-        let read = read("g", "a");
-        let [older, newer] = [(); 2].map(|()| readers.join(&read).0);
-        assert!(readers.notify_oldest(&read, Some(older)).is_none());
-        assert!(readers.notify_oldest(&read, Some(newer)).is_some() && readers.is_notified(older));
     }
 
     #[test]

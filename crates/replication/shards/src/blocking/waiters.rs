@@ -107,17 +107,12 @@ impl Waiters {
         (id, self.check(id, machine, grant_until))
     }
 
-    /// Whether the readers that are here already will take all that is committed for a new reader of a group, or a new pop.
+    /// Whether the readers that are here already will take all that is committed for a new reader of a group.
     fn must_wait(&self, condition: &WaitCondition, machine: &impl MachineView) -> bool {
-        let Some((name, keys)) = condition.queues() else { return false };
-        keys.iter().all(|key| {
-            let available = match condition {
-                WaitCondition::Group(wait) => {
-                    machine.deliverable(key, &wait.group, wait.claim_min_idle_ms, false)
-                }
-                WaitCondition::Pop(wait, ..) => machine.poppable(key, wait.kind),
-                WaitCondition::Entries(_) => None,
-            };
+        let WaitCondition::Group(wait) = condition else { return false };
+        let name = QueueName::Group(wait.group.clone());
+        wait.keys.iter().all(|key| {
+            let available = machine.deliverable(key, &wait.group, wait.claim_min_idle_ms, false);
             available.is_some_and(|count| count <= self.queues.group(key, &name).map_or(0, GroupQueue::len))
         })
     }

@@ -54,6 +54,14 @@ impl Wait {
         self.parked.iter().filter(|parked| parked.woken).map(|parked| parked.reply_bytes).sum()
     }
 
+    /// Whether it waits at the nodes to which this node's commands go. If one of those has just succeeded, its leader knows the wait.
+    pub fn is_at_presumed_leaders(&self) -> bool {
+        let is_at_leader = |it: &ShardWait| {
+            it.registration.is_some() && *it.presumed_leader.borrow() == Some(it.search.target())
+        };
+        self.parked.iter().all(is_at_leader)
+    }
+
     /// For a woken pop that has submitted its command. Tells the leader so, behind that command.
     pub async fn report_submission(&self, clients: &ShardClients) {
         for parked in &self.parked {

@@ -411,13 +411,14 @@ fn no_more_pops_than_the_limit_are_woken_at_once() {
 fn a_reader_had_to_wait_unless_something_was_committed_for_it() {
     let mut waiters = Waiters::default();
     let mut streams = Streams::default();
-    streams.list_lengths.insert(key(0), 1);
+    streams.add(&key(0), 1);
+    streams.all.entry(key(0)).or_default().groups.insert(group(0), Group::default());
     let stream = streams.all.entry(key(2)).or_default();
     stream.groups.insert(group(0), Group::default());
     stream.submitted = 1;
     for (case, condition, expected) in [
-        ("an element is there", pop_from(PopSource::Local), false),
-        ("it is reserved for another pop", pop_from(PopSource::Local), true),
+        ("an entry is there", of_group(&[0], Some(1)), false),
+        ("it is reserved for another reader", of_group(&[0], Some(1)), true),
         ("an XADD is only submitted", of_group(&[2], None), true),
         ("the group is missing", of_group(&[3], None), false),
     ] {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use rivermark_cluster::Topology;
+use rivermark_commands::command::XReadGroup;
 use rivermark_commands::query::GroupsExist;
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
@@ -15,7 +16,7 @@ use rivermark_types::limits::GRANT_MS_MAX;
 use rivermark_types::{GroupName, StreamKey};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{Conditions, Reader, empty_answer, is_empty};
+use super::{Conditions, Reader, attempt_read_group, empty_answer, is_empty};
 use crate::clients::deferral::{DeferredAttempt, ReadId};
 use crate::cluster::handle::WRITE_REPLY_COPIES;
 use crate::cluster::reply::Answer;
@@ -26,15 +27,15 @@ const OLDER_POP_TIMEOUT: Duration = Duration::from_millis(GRANT_MS_MAX);
 
 /// The result of one wait.
 enum WaitResult {
-    /// The reader was woken, or its deferred attempt is due: retry, and keep waiting if there is still nothing.
-    Woken(Option<Wakeup>),
+    /// The reader was woken: retry, and keep waiting if there is still nothing.
+    Woken(Wakeup),
+    /// The deferred attempt is due, or CLIENT UNBLOCK has ended the wait before it with this answer.
+    AttemptDue(Option<Answer>),
     /// A newer reader yields to this one: retry, and keep waiting if there is nothing or no leader.
     YieldedTo,
-    /// The deadline passed while a shard elected its leader, so it is not known
+    /// The deadline passed while a shard elected its leader, or before any leader had confirmed the wait. So it is not known
     /// whether there is anything to read. One more attempt waits for the leader, and its result is the answer.
     FinalAttempt,
-    /// By the deadline or by CLIENT UNBLOCK, before the first attempt. This is the answer if that attempt finds nothing.
-    EndedEarly(Answer),
     GroupRemoved(StreamKey, GroupName),
     /// Slots have other owners, which may include those of the reader's keys.
     Resharded,
@@ -49,21 +50,34 @@ pub(super) struct BlockedRead<'a, 'r> {
     /// The reader's position among this node's waiters, if it reads a group or pops.
     waiter: Option<&'a LocalWaiter<'a>>,
     /// Set until the read makes its first attempt.
-    deferred: Option<(DeferredAttempt<'r>, ReadId)>,
+    deferred: Option<(DeferredAttempt<'r>, ReadId, &'a XReadGroup)>,
+    /// Whether a confirmed leader has had nothing for the read. Until then, its wait may be at a leader that has been replaced.
+    has_found_nothing: bool,
 }
 
 impl<'a, 'r> BlockedRead<'a, 'r> {
     pub(super) fn new(shards: &'a Shards, reader: &'a mut Reader<'r>, deadline: Option<Instant>) -> Self {
-        Self { shards, reader, deadline, waiter: None, deferred: None }
+        Self { shards, reader, deadline, waiter: None, deferred: None, has_found_nothing: true }
     }
 
-    /// For a pop or a read of a group, whose first attempt either is deferred or has found nothing.
-    pub(super) fn competing(self, waiter: &'a LocalWaiter<'a>, read: ReadId, is_deferred: bool) -> Self {
+    /// For a pop or a read of a group, whose first attempt has found nothing unless it is `deferred`.
+    pub(super) fn competing(
+        self,
+        waiter: &'a LocalWaiter<'a>,
+        id: ReadId,
+        deferred: Option<&'a XReadGroup>,
+    ) -> Self {
         let deferral = &self.reader.client.deferral;
-        if !is_deferred {
-            deferral.note_wait(read);
+        if deferred.is_none() {
+            deferral.note_wait(id);
         }
-        Self { waiter: Some(waiter), deferred: is_deferred.then(|| (deferral.begin(), read)), ..self }
+        let has_found_nothing = deferred.is_none();
+        Self {
+            waiter: Some(waiter),
+            deferred: deferred.map(|read| (deferral.begin(), id, read)),
+            has_found_nothing,
+            ..self
+        }
     }
 
     /// Repeats the read whenever it may find something, until it does or the wait is over. `None` if the client is gone.
@@ -95,11 +109,17 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
                     return Some(Box::pin(group_removed(shards, key, group)).await);
                 }
                 WaitResult::Resharded => {}
+                WaitResult::AttemptDue(ended) => {
+                    if let Some(answer) = Box::pin(self.attempt_without_taking(current)).await.or(ended) {
+                        return Some(answer);
+                    }
+                }
                 waited => {
                     if !self.end_deferral(&waited) {
                         return None;
                     }
                     let result = self.submit(attempt(), &waited, current).await;
+                    self.has_found_nothing |= result.is_ok();
                     if let Some(answer) = answer_after(waited, result) {
                         return Some(answer);
                     }
@@ -120,10 +140,20 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
         None
     }
 
+    /// The deferred attempt of a reader that the leader has not woken. It counts the consumer as seen, and takes no entry, because
+    /// any that are there belong to older readers. Returns the answer if it fails.
+    async fn attempt_without_taking(&mut self, wait: &Wait) -> Option<Answer> {
+        let (_, id, read) = self.deferred.take()?;
+        self.reader.client.deferral.note_wait(id);
+        let result = attempt_read_group(self.shards, XReadGroup { count: Some(0), ..read.clone() }).await;
+        self.has_found_nothing = wait.is_at_presumed_leaders();
+        (!result.as_ref().is_ok_and(is_empty)).then(|| result.map_or_else(Answer::from, Answer::Outcome))
+    }
+
     /// Call this before an attempt. False if the client has gone while the read was deferred, and the read would have blocked.
     fn end_deferral(&mut self, waited: &WaitResult) -> bool {
-        let Some((_, read)) = self.deferred.take() else { return true };
-        if let WaitResult::Woken(Some(Wakeup { had_to_wait: false, .. })) = waited {
+        let Some((_, read, _)) = self.deferred.take() else { return true };
+        if let WaitResult::Woken(Wakeup { had_to_wait: false, .. }) = waited {
             return true;
         }
         self.reader.client.deferral.note_wait(read);
@@ -142,7 +172,7 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
         if let Some(answer) = answer {
             return answer;
         }
-        if let WaitResult::Woken(Some(Wakeup { pop: Some(pop), .. })) = waited
+        if let WaitResult::Woken(Wakeup { pop: Some(pop), .. }) = waited
             && pop.must_report
         {
             tokio::select! {
@@ -154,30 +184,41 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
     }
 
     async fn wait_once(&mut self, wait: &mut Wait, planned: &Topology) -> WaitResult {
-        let Self { shards, reader: Reader { client, permit, access, stopping }, waiter, deferred, .. } = self;
-        let due = deferred.as_ref().map(|(attempt, _)| attempt.due);
+        let Self {
+            shards,
+            reader: Reader { client, permit, access, stopping },
+            waiter,
+            deferred,
+            has_found_nothing,
+            ..
+        } = self;
+        let due = deferred.as_ref().map(|(attempt, ..)| attempt.due);
         let due = due.filter(|_| !mutants::is_on(Mutant::SkipDeferredAttempt));
-        let ended = if due.is_some() { WaitResult::EndedEarly } else { WaitResult::Ended };
+        let ended = |answer| {
+            if due.is_some() { WaitResult::AttemptDue(Some(answer)) } else { WaitResult::Ended(answer) }
+        };
         let blocked = client.block();
         let ready = async {
             let waited = tokio::select! {
                 // A wakeup says more than the others.
                 biased;
                 wake = wait.woken() => match wake {
-                    Wake::Woken(wakeup) => WaitResult::Woken(Some(wakeup)),
+                    Wake::Woken(wakeup) => WaitResult::Woken(wakeup),
                     Wake::GroupRemoved(key, group) => WaitResult::GroupRemoved(key, group),
-                    Wake::TimedOut => ended(empty_answer()),
-                    Wake::NoLeader => WaitResult::FinalAttempt,
+                    Wake::TimedOut if *has_found_nothing => WaitResult::Ended(empty_answer()),
+                    Wake::TimedOut | Wake::NoLeader => WaitResult::FinalAttempt,
                     Wake::NotUnderstood(shard) => WaitResult::Ended(Unavailable::NotUnderstood(shard).into()),
                 },
                 () = called(*waiter) => WaitResult::YieldedTo,
-                () = reached(due) => WaitResult::Woken(None),
+                () = reached(due) => WaitResult::AttemptDue(None),
             };
             let reserved = client.budget.reserve(WRITE_REPLY_COPIES * wait.reply_bytes()).await;
             *client.reserved.lock() = reserved;
             detect_disconnect().await;
-            if let (Some(waiter), WaitResult::Woken(wakeup)) = (waiter, &waited) {
-                let _ = timeout(OLDER_POP_TIMEOUT, let_older_go_first(waiter, *wakeup)).await;
+            if let (Some(waiter), WaitResult::Woken(Wakeup { pop: Some(pop), .. })) = (waiter, &waited)
+                && !mutants::is_on(Mutant::RaceWokenPops)
+            {
+                let _ = timeout(OLDER_POP_TIMEOUT, waiter.wait_for_older(pop.key as usize)).await;
             }
             waited
         };
@@ -206,24 +247,13 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
     }
 }
 
-async fn let_older_go_first(waiter: &LocalWaiter<'_>, wakeup: Option<Wakeup>) {
-    match wakeup {
-        None => waiter.yield_to_oldest().await,
-        Some(Wakeup { pop: Some(pop), .. }) if !mutants::is_on(Mutant::RaceWokenPops) => {
-            waiter.wait_for_older(pop.key as usize).await;
-        }
-        Some(_) => {}
-    }
-}
-
 /// The answer that an attempt produces, or `None` if the reader keeps waiting.
 fn answer_after(waited: WaitResult, result: Result<Outcome, ReplyError>) -> Option<Answer> {
     match (waited, result) {
-        (WaitResult::Woken(Some(_)), Ok(outcome)) if mutants::is_on(Mutant::TrustEarlyWakeup) => {
+        (WaitResult::Woken(_), Ok(outcome)) if mutants::is_on(Mutant::TrustEarlyWakeup) => {
             Some(Answer::Outcome(outcome))
         }
         (WaitResult::Woken(_) | WaitResult::YieldedTo, Ok(outcome)) if is_empty(&outcome) => None,
-        (WaitResult::EndedEarly(answer), Ok(outcome)) if is_empty(&outcome) => Some(answer),
         // Without the new reader, this one would have waited for the next leader.
         (WaitResult::YieldedTo, Err(ReplyError::ShardDown(..))) => None,
         (_, Ok(outcome)) => Some(Answer::Outcome(outcome)),
@@ -274,11 +304,10 @@ mod tests {
         let empty = || Ok(Outcome::Streams(StreamsRead::default()));
         let down = || Err(ReplyError::ShardDown("1".into(), "no quorum".into()));
         for (waited, result, keeps_waiting) in [
-            (WaitResult::Woken(None), empty(), true),
+            (WaitResult::Woken(Wakeup::default()), empty(), true),
             (WaitResult::YieldedTo, empty(), true),
             (WaitResult::FinalAttempt, empty(), false),
-            (WaitResult::EndedEarly(empty_answer()), empty(), false),
-            (WaitResult::Woken(None), down(), false),
+            (WaitResult::Woken(Wakeup::default()), down(), false),
             (WaitResult::YieldedTo, down(), true),
             (WaitResult::FinalAttempt, down(), false),
             (WaitResult::YieldedTo, Err(ReplyError::OutcomeUnknown), false),
