@@ -81,6 +81,7 @@ const MAP: &[(&str, &[&str])] = &[
         &[
             "types", "fs", "audit", "dial", "input", "commands", "stream", "cluster", "router", "acl",
             "protocol", "mux", "wire", "raft", "shards", "config", "inspect", "lua", "rdb", "request",
+            "standby",
         ],
     ),
     ("output", &[]),
@@ -92,7 +93,8 @@ const MAP: &[(&str, &[&str])] = &[
             "inspect",
         ],
     ),
-    ("import", &["output", "commands", "dial", "input", "inspect", "protocol", "rdb", "types"]),
+    ("import", &["output", "commands", "dial", "input", "inspect", "protocol", "rdb", "standby", "types"]),
+    ("standby", &["types", "commands"]),
     ("inspect", &["types", "commands", "stream", "cluster", "wire", "input", "output"]),
     ("console", &["types", "wire", "inspect", "output"]),
     ("resp", &[]),

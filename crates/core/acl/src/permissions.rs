@@ -263,6 +263,10 @@ impl CompiledSelector {
         let Patterns::Some(patterns) = &self.keys else { return Ok(()) };
         match spec.name {
             "xdefault|set" | "xdefault|del" => return check_default_policy(patterns, spec, request),
+            "xstandby|point" | "xstandby|read" => return check_selection(patterns, spec, request),
+            "xstandby|stage" | "xstandby|commit" if !patterns.iter().any(writes_all_keys) => {
+                return Err(Denial::Key(spec.name_words()));
+            }
             // Like RESTORE, they let the user state a dead letter's origin, which may be a stream of somebody else.
             "ximport|begin" | "ximport|set" | "ximport|write"
                 if !table::find(b"restore").is_some_and(|it| self.allows_always(it)) =>
@@ -301,6 +305,25 @@ impl CompiledSelector {
     }
 }
 
+fn writes_all_keys(pattern: &KeyPattern) -> bool {
+    pattern.access != KeyAccess::Read && pattern.pattern[..] == *b"*"
+}
+
+/// The user must be able to read every key that the patterns behind the first argument select. Without any, they select all.
+fn check_selection(patterns: &[KeyPattern], spec: &CommandSpec, request: &Request) -> Result<(), Denial> {
+    let may_read = |wanted: &[u8]| {
+        let mut readable =
+            patterns.iter().filter(|it| it.access != KeyAccess::Write).map(|it| &it.pattern[..]);
+        readable.any(|allowed| {
+            allowed == b"*" || allowed == wanted || NameSet::matching(wanted).is_within(allowed)
+        })
+    };
+    let first = spec.name_words() + 1;
+    let selected: Vec<&[u8]> = (first..).map_while(|index| request.get(index)).collect();
+    let is_allowed = if selected.is_empty() { may_read(b"*") } else { selected.into_iter().all(may_read) };
+    is_allowed.then_some(()).ok_or(Denial::Key(spec.name_words()))
+}
+
 /// The user must be able to write every stream that the default would apply to, and their dead-letter streams.
 fn check_default_policy(
     patterns: &[KeyPattern],
@@ -327,6 +350,10 @@ fn databases_used(spec: &CommandSpec, request: &Request, current: DatabaseIndex)
         | "xdefault|set"
         | "xdefault|del"
         | "xstandby|changes"
+        | "xstandby|point"
+        | "xstandby|read"
+        | "xstandby|stage"
+        | "xstandby|commit"
         | "xstandby|follow"
         | "xstandby|promote" => every_database().collect(),
         "select" | "copy" => match spec.parse(request, current) {

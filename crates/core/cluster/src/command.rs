@@ -160,7 +160,7 @@ impl Command {
             | Self::FlushScripts
             | Self::AddLibraries(_)
             | Self::RemoveLibrary(_) => versions::SCRIPTS,
-            Self::Standby(_) => versions::STANDBY,
+            Self::Standby(change) => change.version(),
             Self::RequestGoal(_) => versions::GUARDED_GOALS,
             Self::ResetTime(_) => versions::TIME_RESET,
             Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),

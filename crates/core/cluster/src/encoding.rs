@@ -456,12 +456,13 @@ message! { "function", FunctionInfo { 1 => name: one, 2 => description: optional
 message! { "library", Library { 1 => name: one, 2 => code: one, 3 => functions: repeated } }
 message! { "libraries", AddLibraries { 1 => libraries: repeated, 2 => flushes: one, 3 => replaces: one } }
 
-message! { "standby", Standby { 1 => assigned: one, 2 => source: one, 3 => promoted_at: optional } }
+message! { "standby", Standby { 1 => assigned: one, 2 => source: one, 3 => promoted_at: optional, 4 => point: unless_default } }
 message! { "assigned role", AssignedRole { 1 => role: one, 2 => epoch: one } }
 variants! { "role", Role: 1 => Primary {}, 2 => Standby { 1 => follower: one }, 3 => Promoting {}, }
 message! { "source", CopySource { 1 => address: one, 2 => cluster_id: one, 3 => selection: one, 4 => losses: one } }
 message! { "progress", CopyProgress {
-    1 => complete_at: optional, 2 => lag_ms: one, 3 => reported_at: one, 4 => problem: one, 5 => cursor: unless_default
+    1 => complete_at: optional, 2 => lag_ms: one, 3 => reported_at: one, 4 => problem: one, 5 => cursor: unless_default,
+    6 => warning: unless_default, 7 => point: unless_default, 8 => completion: unless_default
 } }
 numbered! { "standby refusal", StandbyRefusal { 1 => RoleChanged, 2 => NotStandby, 3 => Incomplete, 4 => ReadOnly } }
 variants! { "standby change", StandbyChange:
@@ -470,6 +471,8 @@ variants! { "standby change", StandbyChange:
     3 => Report { 1 => follower: one, 2 => progress: one },
     4 => BeginPromotion { 1 => is_forced: one },
     5 => EndPromotion { 1 => seen_epoch: one, 2 => now: one },
+    6 => Heartbeat { 1 => follower: one, 2 => now: one, 3 => problem: one, 4 => cursor: one, 5 => warning: one },
+    7 => Commit { 1 => follower: one, 2 => point: one, 3 => complete_at: one, 4 => lag_ms: one, 5 => now: one, 6 => completion: one },
 }
 
 impl Content for ScriptCache {

@@ -1,7 +1,8 @@
 //! What a standby knows about its source and its follower, and the steps from following to promotion.
 
-use rivermark_commands::command::{AssignedRole, NO_FOLLOWER, Role};
-use rivermark_types::UnixMillis;
+use rivermark_commands::Command;
+use rivermark_commands::command::{AssignedRole, NO_FOLLOWER, Role, StandbyCommand};
+use rivermark_types::{UnixMillis, versions};
 
 /// The state of a cluster that is a standby, or was one until its promotion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -9,6 +10,8 @@ pub struct Standby {
     pub assigned: AssignedRole,
     pub source: CopySource,
     pub promoted_at: Option<UnixMillis>,
+    /// The last point that was committed before the role was assigned, or 0. A shard that still has it staged swaps it in.
+    pub point: u64,
 }
 
 /// The follower's description of what it copies.
@@ -34,6 +37,12 @@ pub struct CopyProgress {
     pub problem: String,
     /// How far the follower has read each shard of the source. Only the next follower reads it.
     pub cursor: String,
+    /// What needs a person, although the follower goes on copying.
+    pub warning: String,
+    /// The point of the source that the copy equals. It is 0 while the copy is incomplete, or if it was made key by key.
+    pub point: u64,
+    /// The encoded edits of the writes that were in transit between the source's shards at that point.
+    pub completion: Vec<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,10 +60,27 @@ pub enum StandbyChange {
         follower: u64,
         progress: CopyProgress,
     },
+    /// Like `Report`, but the copy stays as complete as it is.
+    Heartbeat {
+        follower: u64,
+        now: UnixMillis,
+        problem: String,
+        cursor: String,
+        warning: String,
+    },
+    /// Every shard has staged its part of the point. From this entry on, the point is the standby's copy.
+    Commit {
+        follower: u64,
+        point: u64,
+        complete_at: UnixMillis,
+        lag_ms: u64,
+        now: UnixMillis,
+        completion: Vec<u8>,
+    },
     BeginPromotion {
         is_forced: bool,
     },
-    /// All shards must have resumed their streams in the role with this epoch.
+    /// All shards must have resumed their streams, or staged the completion, in the role with this epoch.
     EndPromotion {
         seen_epoch: u64,
         now: UnixMillis,
@@ -73,7 +99,28 @@ pub enum StandbyRefusal {
     ReadOnly,
 }
 
+impl StandbyChange {
+    /// The first cluster version in which it may enter the log.
+    pub(crate) fn version(&self) -> u32 {
+        match self {
+            Self::Heartbeat { .. } | Self::Commit { .. } => versions::POINTS,
+            Self::Report { progress, .. } if !progress.warning.is_empty() => versions::POINTS,
+            _ => versions::STANDBY,
+        }
+    }
+}
+
 impl CopyProgress {
+    /// The point under which a promotion stages the completion.
+    pub fn completed_point(&self) -> u64 {
+        !self.point
+    }
+
+    fn forget_point(&mut self) {
+        self.point = 0;
+        self.completion = Vec::new();
+    }
+
     /// `None` while the copy is incomplete.
     pub fn age_ms(&self, now: UnixMillis) -> Option<u64> {
         self.complete_at.map(|_| self.lag_ms.saturating_add(now.since_ms(self.reported_at)))
@@ -84,6 +131,28 @@ impl Standby {
     /// Whether the cluster refuses the writes of clients.
     pub fn is_read_only(&self) -> bool {
         self.assigned.role != Role::Primary
+    }
+
+    /// The command that gives a shard the role.
+    pub fn role_command(&self) -> Command {
+        match self.point {
+            0 => Command::SetRole(self.assigned),
+            point => StandbyCommand::SetRole { assigned: self.assigned, point }.into(),
+        }
+    }
+
+    /// The previous follower can commit nothing from now on, so the shards may settle what they have staged.
+    fn assign(&mut self, role: Role, epoch: u64, point: u64) {
+        self.assigned = AssignedRole { role, epoch };
+        self.point = point;
+    }
+
+    fn ensure_follower(&self, follower: u64) -> Result<(), StandbyRefusal> {
+        if self.assigned.role == (Role::Standby { follower }) {
+            Ok(())
+        } else {
+            Err(StandbyRefusal::RoleChanged)
+        }
     }
 
     /// `epoch` is the one that the topology gets if the role changes. A refusal changes nothing.
@@ -101,35 +170,57 @@ impl Standby {
                 if *seen_epoch != self.assigned.epoch || role == Role::Promoting {
                     return Err(StandbyRefusal::RoleChanged);
                 }
+                self.assign(Role::Standby { follower: *follower }, epoch, progress.point);
                 if role == Role::Primary || source.selection != self.source.selection {
                     // With other keys selected, the standby still has what it has copied up to the cursor.
                     let cursor = std::mem::take(&mut progress.cursor);
                     *progress = CopyProgress { reported_at: *now, cursor, ..CopyProgress::default() };
                 }
-                self.assigned = AssignedRole { role: Role::Standby { follower: *follower }, epoch };
                 self.source = source.clone();
                 self.promoted_at = None;
             }
             StandbyChange::Report { follower, progress: reported } => {
-                if role != (Role::Standby { follower: *follower }) {
-                    return Err(StandbyRefusal::RoleChanged);
-                }
+                self.ensure_follower(*follower)?;
                 *progress = reported.clone();
+            }
+            StandbyChange::Heartbeat { follower, now, problem, cursor, warning } => {
+                self.ensure_follower(*follower)?;
+                progress.lag_ms = progress.age_ms(*now).unwrap_or(0);
+                progress.reported_at = *now;
+                progress.problem.clone_from(problem);
+                progress.cursor.clone_from(cursor);
+                progress.warning.clone_from(warning);
+            }
+            StandbyChange::Commit { follower, point, complete_at, lag_ms, now, completion } => {
+                self.ensure_follower(*follower)?;
+                (progress.point, progress.complete_at) = (*point, Some(*complete_at));
+                (progress.lag_ms, progress.reported_at) = (*lag_ms, *now);
+                progress.completion.clone_from(completion);
+                progress.problem.clear();
             }
             StandbyChange::BeginPromotion { is_forced } => match role {
                 Role::Primary if self.promoted_at.is_none() => return Err(StandbyRefusal::NotStandby),
+                // The new epoch drops what an interrupted promotion has staged, for which a migration may be waiting.
+                Role::Promoting if !progress.completion.is_empty() => {
+                    self.assign(role, epoch, progress.point)
+                }
                 Role::Primary | Role::Promoting => {}
                 Role::Standby { .. } if progress.complete_at.is_none() && !is_forced => {
                     return Err(StandbyRefusal::Incomplete);
                 }
-                Role::Standby { .. } => self.assigned = AssignedRole { role: Role::Promoting, epoch },
+                Role::Standby { .. } => self.assign(Role::Promoting, epoch, progress.point),
             },
             StandbyChange::EndPromotion { .. } if role == Role::Primary => {}
             StandbyChange::EndPromotion { seen_epoch, now } => {
                 if *seen_epoch != self.assigned.epoch || role != Role::Promoting {
                     return Err(StandbyRefusal::RoleChanged);
                 }
-                self.assigned = AssignedRole { role: Role::Primary, epoch };
+                self.assign(
+                    Role::Primary,
+                    epoch,
+                    if progress.point == 0 { 0 } else { progress.completed_point() },
+                );
+                progress.forget_point();
                 self.promoted_at = Some(*now);
             }
         }
@@ -138,11 +229,12 @@ impl Standby {
 
     /// A recovered shard may lack what the follower has written. So that follower must stop, and the next one compares all keys.
     pub(crate) fn note_recovery(&mut self, progress: &mut CopyProgress, epoch: u64) {
+        if let Role::Standby { .. } = self.assigned.role {
+            self.assign(Role::Standby { follower: NO_FOLLOWER }, epoch, progress.point);
+        }
         if self.is_read_only() {
             progress.complete_at = None;
-        }
-        if let Role::Standby { .. } = self.assigned.role {
-            self.assigned = AssignedRole { role: Role::Standby { follower: NO_FOLLOWER }, epoch };
+            progress.forget_point();
         }
     }
 }

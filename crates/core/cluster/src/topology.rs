@@ -985,8 +985,7 @@ impl Topology {
         };
         let map = self.has_migrated().then(|| MigrationCommand::SetMap(self.slot_map(shard)).into());
         let info = rivermark_commands::Command::ClusterInfo(Box::new(self.cluster_info()));
-        let assigned = self.standby.assigned;
-        let role = (assigned.epoch > 0).then_some(rivermark_commands::Command::SetRole(assigned));
+        let role = (self.standby.assigned.epoch > 0).then(|| self.standby.role_command());
         [rivermark_commands::Command::Version(self.version), OutboxCommand::Resume(resume).into(), info]
             .into_iter()
             .chain(role)

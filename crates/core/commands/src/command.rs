@@ -27,6 +27,7 @@ mod role;
 mod script;
 mod settings;
 mod slice;
+mod standby;
 mod transaction;
 mod value;
 
@@ -57,6 +58,7 @@ pub use role::{AssignedRole, NO_FOLLOWER, Role};
 pub use script::{Caller, Evaluated, PackedWrites, ScriptCall};
 pub use settings::{ResetTime, Settings};
 pub use slice::{ReadProgress, Slice};
+pub use standby::{Fragment, StageMode, StandbyCommand};
 pub use transaction::{Step, Transaction};
 pub use value::{
     Comparison, HashWrite, ListWrite, SetCondition, SetExpiry, SetReply, SetString, SetWrite, SortedSetWrite,
@@ -135,6 +137,7 @@ pub enum Command {
     /// Sets the shard's time back. Its outcome is `Nil` while keys are on their way between shards.
     ResetTime(ResetTime),
     SetRole(AssignedRole),
+    Standby(Box<StandbyCommand>),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
@@ -201,6 +204,7 @@ wire_enum! {
         60 => Packed(writes),
         61 => ScriptTime(micros),
         62 => Publish(message),
+        66 => Standby(command),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

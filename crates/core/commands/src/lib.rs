@@ -12,6 +12,7 @@ pub mod dead_letter;
 pub mod fields;
 pub mod outcome;
 pub mod path;
+pub mod point;
 pub mod policy;
 pub mod query;
 pub mod script;

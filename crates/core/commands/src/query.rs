@@ -137,6 +137,8 @@ pub enum Query {
     PrepareRestore(StreamKey, Bytes),
     /// SCRIPT KILL. The host answers it, with 1 if it has ended a script.
     KillScript,
+    /// Only a leader answers it, with [`crate::Outcome::Bytes`].
+    Point(Box<crate::point::PointQuery>),
     /// Whether the leader is working on a script, so that waiting for it is no reason to give up. The host answers it, with 1 or 0.
     IsBusy,
     /// Waits until the leader has sent the messages with these numbers, or without numbers all that it has applied. The host answers it,
@@ -194,6 +196,7 @@ wire_enum! {
         75 => Importing,
         76 => PrepareRestore(key, payload),
         77 => KillScript,
+        80 => Point(query),
         78 => IsBusy,
         79 => Published(numbers),
     }

@@ -83,6 +83,8 @@ reply_errors! {
     ReadOnly => "READONLY this cluster is a standby: write to its source, or run `rivermark promote`",
     NotFollower => "NOTFOLLOWER the cluster has been promoted, or has another follower",
     NotStandby => "ERR this cluster is not a standby: check the address",
+    StandbyTimeAhead => "ERR the standby's time is ahead of its clocks, so keys would expire and jobs fail early: run `rivermark cluster reset-time`, or force the promotion (--force)",
+    StandbyRequestDamaged => "ERR the request is damaged, or is not from a follower",
     CopyIncomplete => "ERR the copy is incomplete, so even old data may be missing: let the follower finish, or force the promotion (--force)",
     InvalidRow => "ERR the row is not one of XINFO EXPORT, or its job is beyond the stream's last ID",
     UpgradeIncomplete(reason) => "ERR the command needs the cluster's upgrade to be complete: {}",

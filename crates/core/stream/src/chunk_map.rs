@@ -7,10 +7,14 @@
 //! Invariants: no node is empty; all runs have the same depth; keys ascend; a subtree's `first` and `len` agree with its node. Where
 //! runs are cut is not part of a map's value, since it depends on the order of changes.
 
+mod changes;
+
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
+
+pub(crate) use self::changes::side_by_side;
 
 /// The most items that a run may hold, and the most children of a branch.
 const NODE_MAX: usize = 64;

@@ -10,6 +10,7 @@ mod migration;
 mod outbox;
 pub(crate) mod queue;
 pub(crate) mod rename;
+mod standby;
 pub(crate) mod transaction;
 mod value;
 mod version;
@@ -232,6 +233,9 @@ impl Change<'_> {
 
     /// Removes a key if its deadline has been reached.
     pub fn expire(&mut self, key: &StreamKey) {
+        if !self.is_import && self.queues.keeps_expired_keys(self.version.0) {
+            return;
+        }
         if self.keyspace.object(key).is_some_and(|object| !object.is_alive_at(self.stamp)) {
             keys::remove(self, key);
             queue::dead_letters::deliver_freed(self);
@@ -332,7 +336,8 @@ table! {
         Command::Version(it) => version::raise_version(change, *it), steps_of_bytes(view.keyspace.memory_bytes()), ();
         Command::ResetTime(it) => Ok(expire::reset_time::apply(change, *it)), steps_of_bytes(view.keyspace.memory_bytes()), accesses.is_unknown = true;
         Command::ClusterInfo(it) => Ok(queue::set_cluster_info(change, it)), 1, ();
-        Command::SetRole(it) => Ok(queue::import::set_role(change, *it)), 1, ();
+        Command::SetRole(it) => Ok(standby::set_role(change, *it, None)), 1, ();
+        Command::Standby(it) => standby::apply(change, it), standby::steps(view, it), accesses.is_unknown = true;
         // Keys may arrive, and held dead letters may be appended.
         Command::Migration(it) => migration::apply(change, it), cost::of_migration(view, it), accesses.is_unknown = true;
         Command::Transaction(it) =>

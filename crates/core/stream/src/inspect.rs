@@ -33,6 +33,7 @@ pub struct StreamView<'a> {
     pub last_id: EntryId,
     pub deadline: Option<UnixMillis>,
     stream: &'a Stream,
+    is_on_standby: bool,
     blobs: &'a dyn Blobs,
 }
 
@@ -47,9 +48,15 @@ enum Place {
 }
 
 impl<'a> StreamView<'a> {
-    pub(crate) fn of(key: &'a StreamKey, stream: &'a Stream, blobs: &'a dyn Blobs) -> Self {
+    pub(crate) fn of(
+        key: &'a StreamKey,
+        stream: &'a Stream,
+        is_on_standby: bool,
+        blobs: &'a dyn Blobs,
+    ) -> Self {
         let Stream { entries_added: added, last_id, deadline, .. } = *stream;
         Self {
+            is_on_standby,
             key,
             length: stream.length(),
             added,
@@ -96,9 +103,9 @@ impl<'a> StreamView<'a> {
         self.stream.policy.as_ref().map_or(0, |state| state.head.lost)
     }
 
-    /// Whether an import has suspended its policies.
-    pub fn is_importing(&self) -> bool {
-        self.stream.is_importing()
+    /// Whether its policies do not act, because an import has suspended them or because it is on a standby.
+    pub fn is_suspended(&self) -> bool {
+        self.stream.is_importing() || (self.is_on_standby && self.stream.has_policies())
     }
 
     /// Whether a client has added this entry with the fields of a dead letter, which it is not.

@@ -5,6 +5,7 @@
 //! keep them, deadlines and counts change only in this module.
 
 mod changes;
+mod copying;
 mod identities;
 pub(crate) mod list_flows;
 pub(crate) mod object;
@@ -257,6 +258,11 @@ impl Keyspace {
 
     pub fn garbage(&self) -> u64 {
         self.totals.garbage
+    }
+
+    /// Counts about so many bytes of blobs that no key refers to.
+    pub fn note_garbage(&mut self, bytes: u64) {
+        self.totals.garbage += bytes;
     }
 
     /// Counts the cold blobs of a stream that is dropped.

@@ -153,6 +153,9 @@ impl Machine {
 
     /// The first release removes all expired keys at once, and replicas must agree.
     pub(crate) fn expired_max(&self, commands: &[Command]) -> usize {
+        if self.queues.keeps_expired_keys(self.version.0) {
+            return 0;
+        }
         if self.version() >= versions::BOUNDS { EXPIRED_PER_BATCH + commands.len() } else { usize::MAX }
     }
 
@@ -304,7 +307,9 @@ impl Machine {
     /// When the next key expires or the next timer is due. Once the clock has passed this, the leader proposes a batch, without
     /// commands if need be.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        match (self.keyspace.next_deadline(), self.queues.next_timer(&self.keyspace)) {
+        let expiry =
+            self.keyspace.next_deadline().filter(|_| !self.queues.keeps_expired_keys(self.version.0));
+        match (expiry, self.queues.next_timer(&self.keyspace)) {
             (Some(expiry), Some(timer)) => Some(expiry.min(timer)),
             (expiry, timer) => expiry.or(timer),
         }
@@ -377,7 +382,10 @@ impl Machine {
         from: &'a StreamKey,
         blobs: &'a dyn Blobs,
     ) -> impl Iterator<Item = StreamView<'a>> {
-        self.keyspace.streams().range_from(from).map(move |(key, stream)| StreamView::of(key, stream, blobs))
+        self.keyspace
+            .streams()
+            .range_from(from)
+            .map(move |(key, stream)| StreamView::of(key, stream, self.queues.holds_point, blobs))
     }
 
     pub fn has_values(&self) -> bool {
@@ -401,7 +409,7 @@ impl Machine {
     ) -> Option<StreamView<'a>> {
         self.keyspace
             .get(key)
-            .map(|stream| StreamView::of(key, stream, blobs))
+            .map(|stream| StreamView::of(key, stream, self.queues.holds_point, blobs))
             .filter(|view| view.exists_at(now))
     }
 
@@ -418,7 +426,8 @@ impl Machine {
         // A leaving stream returns to its old key if it cannot be read.
         let leaving =
             self.cross_shard.outbox.streams().filter_map(|it| Some((&it.moved.from, it.object.stream()?)));
-        let streams = self.own_and_detached().chain(leaving).chain(self.cross_shard.inbox.streams());
+        let arriving = self.cross_shard.inbox.streams().chain(self.cross_shard.staged_streams());
+        let streams = self.own_and_detached().chain(leaving).chain(arriving);
         streams.take_while(|_| self.version.has_history())
     }
 

@@ -95,7 +95,7 @@ impl MigrationState {
     /// See [`rivermark_commands::Query::Drained`].
     pub fn is_drained(&self, epoch: u64, bounds: &Bounds, state: &CrossShardState, now: UnixMillis) -> bool {
         let Some(map) = self.map.as_ref().filter(|map| map.epoch >= epoch) else { return false };
-        let CrossShardState { outbox, inbox, reservations, leases, held, .. } = state;
+        let CrossShardState { outbox, inbox, reservations, leases, held, staged, .. } = state;
         if bounds.is_retired() && (outbox.oldest(1).next().is_some() || !held.is_empty()) {
             return false;
         }
@@ -103,6 +103,7 @@ impl MigrationState {
             return outbox.oldest(1).next().is_none()
                 && inbox.queued().next().is_none()
                 && inbox.arriving.is_empty()
+                && staged.is_none()
                 && reservations.iter().next().is_none()
                 && !leases.is_any_in_force(now);
         }

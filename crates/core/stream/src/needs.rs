@@ -66,6 +66,9 @@ fn may_meet_cold_stream(view: &View<'_>, commands: &[Command]) -> bool {
     if view.migration.offered.as_ref().is_some_and(|image| image.keyspace.usage().cold_bytes > 0) {
         return true;
     }
+    if view.cross_shard.staged.as_ref().is_some_and(|staged| staged.usage().cold_bytes > 0) {
+        return true;
+    }
     // A refused stream returns from the outbox.
     commands.iter().any(|command| matches!(command, Command::Outbox(_)))
         && view.cross_shard.streams().any(|(_, stream)| stream.is_cold())

@@ -24,6 +24,7 @@ use self::leases::Leases;
 use self::reservations::Reservations;
 use crate::digest::Digest;
 use crate::outbox::outgoing::Outbox;
+use crate::staging::StagedPoint;
 use crate::stream::Stream;
 
 /// Expired receipts are removed whenever the stamp passes a multiple of this.
@@ -42,6 +43,8 @@ pub(crate) struct CrossShardState {
     pub moved_below: BTreeMap<ShardPair, u64>,
     /// See [`crate::Machine::move_balance`].
     pub move_balance: u64,
+    /// On a standby, this shard's part of a point that is not swapped in yet.
+    pub staged: Option<Box<StagedPoint>>,
 }
 
 #[derive(Clone, Debug)]
@@ -55,7 +58,8 @@ impl CrossShardState {
     /// The bytes queued in the outbox and the inbox, and those reserved for streams in transit.
     pub fn memory_bytes(&self) -> usize {
         let waiting = self.outbox.memory_bytes() + self.held.memory_bytes() + self.inbox.queued_bytes();
-        waiting.saturating_add(self.reservations.memory_bytes())
+        let staged = self.staged.as_ref().map_or(0, |staged| staged.bytes as usize);
+        (waiting + staged).saturating_add(self.reservations.memory_bytes())
     }
 
     /// How many dead letters of a group have yet to reach its dead-letter stream.
@@ -66,11 +70,18 @@ impl CrossShardState {
     /// The streams that are leaving or arriving, each with its new key.
     pub fn streams(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
         let leaving = self.outbox.streams().filter_map(|it| Some((&it.moved.to, it.object.stream()?)));
-        leaving.chain(self.inbox.streams())
+        leaving.chain(self.inbox.streams()).chain(self.staged_streams())
+    }
+
+    pub fn staged_streams(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
+        self.staged.iter().flat_map(|staged| staged.streams())
     }
 
     /// Changes the blobs of those [`Self::streams`] that match the predicate, but not their entries.
-    pub fn change_blobs(&mut self, predicate: impl Fn(&Stream) -> bool, change: impl FnMut(&mut Stream)) {
+    pub fn change_blobs(&mut self, predicate: impl Fn(&Stream) -> bool, mut change: impl FnMut(&mut Stream)) {
+        if let Some(staged) = &mut self.staged {
+            staged.change_blobs(&predicate, &mut change);
+        }
         let leaving =
             self.outbox.streams_mut().filter(|leaving| leaving.object.stream().is_some_and(&predicate));
         let arriving = self.inbox.arriving.values_mut().filter_map(|arriving| arriving.object.as_mut());

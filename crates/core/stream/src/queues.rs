@@ -7,7 +7,7 @@ use rivermark_commands::command::{AssignedRole, ClusterInfo, GroupRef, QueueComm
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::{Command, Rejection};
 use rivermark_types::limits::LEASE_HOLD_MS;
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_types::{StreamKey, UnixMillis, versions};
 
 use crate::keyspace::Keyspace;
 use crate::timers::Timer;
@@ -24,6 +24,8 @@ pub(crate) struct QueueState {
     is_hold_pending: bool,
     /// A snapshot has it in a record of its own.
     pub assigned: AssignedRole,
+    /// Whether the keys are those of a point of the source, whose streams need no suspension. It has a record of its own too.
+    pub holds_point: bool,
 }
 
 impl WireValue for QueueState {
@@ -39,6 +41,7 @@ impl WireValue for QueueState {
             leases_held_until,
             is_hold_pending,
             assigned: AssignedRole::default(),
+            holds_point: false,
         })
     }
 }
@@ -56,6 +59,12 @@ impl QueueState {
     #[inline]
     pub fn is_primary(&self) -> bool {
         self.assigned.role == Role::Primary
+    }
+
+    /// A standby's clock must destroy nothing, so only its source removes keys. Reads hide those that have expired.
+    #[inline]
+    pub fn keeps_expired_keys(&self, version: u32) -> bool {
+        !self.is_primary() && version >= versions::POINTS
     }
 
     /// The rejection, if the shard's role does not allow a command.

@@ -5,6 +5,7 @@
 
 pub(crate) mod collection;
 pub(crate) mod combination;
+pub(crate) mod edit;
 pub(crate) mod float;
 mod hash;
 mod list;

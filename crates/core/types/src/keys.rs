@@ -55,6 +55,11 @@ impl KeyPosition {
         Self((slot.get() as u64) << HASH_BITS)
     }
 
+    /// The position of the last keys that a slot can have.
+    pub fn last_of_slot(slot: Slot) -> Self {
+        Slot::new(slot.get() + 1).map_or(Self(u64::MAX), |next| Self(Self::of_slot(next).0 - 1))
+    }
+
     pub const fn slot(self) -> Slot {
         match Slot::new((self.0 >> HASH_BITS) as u16) {
             Some(slot) => slot,

@@ -341,3 +341,8 @@ const _: () = assert!(REQUEST_BULK_BYTES_MAX < REQUEST_BYTES_MAX);
 const _: () = assert!(SNAPSHOT_CHUNK_BYTES_MAX + MIB < PEER_MESSAGE_BYTES_MAX, "a chunk fits a peer message");
 const _: () = assert!(USER_BYTES_MAX < USERS_BYTES_MAX && USERS_BYTES_MAX * 4 < PEER_MESSAGE_BYTES_MAX);
 const _: () = assert!(LINK_MESSAGE_BYTES_TARGET + BATCH_BYTES_MAX + MIB < PEER_MESSAGE_BYTES_MAX);
+
+/// The most that the transactions in transit at a standby's point may change. A point with more is not used.
+pub const COMPLETION_BYTES_MAX: usize = 8 << 20;
+/// How long a source keeps a point that nobody reads. A follower that is away for longer compares all keys.
+pub const POINT_IDLE_MS_MAX: u64 = 60_000;

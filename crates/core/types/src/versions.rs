@@ -100,3 +100,5 @@ pub const LOGGED_MESSAGES: u32 = 11;
 pub const SMALLER_VALUES: u32 = 11;
 /// A machine's position is a hash of its batches, so that a leader can run scripts behind batches that are not committed.
 pub const CHAINED_POSITIONS: u32 = 11;
+/// A source serves consistent points and their deltas, and a standby stages and commits them. No key expires on a standby.
+pub const POINTS: u32 = 11;

@@ -15,7 +15,7 @@ use crate::inspect::{Verdict, with_client};
 
 #[derive(Debug, Args)]
 pub struct PromoteArguments {
-    /// Promote even a copy that is incomplete
+    /// Promote even if the copy is incomplete, or the standby's time is ahead
     #[arg(long)]
     force: bool,
     #[command(flatten)]

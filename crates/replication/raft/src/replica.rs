@@ -447,15 +447,28 @@ impl Replica {
     /// # Errors
     /// This replica does not lead.
     pub async fn pause_writes(&self, limit: Duration) -> Result<(WritePause, AppliedCount), ReadError> {
-        let queue = &self.proposals;
+        let pause = self.pause(limit);
+        self.drain(&pause).await?;
+        Ok((pause, self.applied_count()))
+    }
+
+    /// The first half of [`Self::pause_writes`].
+    pub fn pause(&self, limit: Duration) -> WritePause {
         let until = Instant::now() + limit;
-        queue.state.lock().pauses.push(until);
-        let pause = WritePause { queue: Arc::clone(queue), until };
-        while (queue.load().1 > 0 || queue.is_expiring.load(Ordering::Acquire)) && Instant::now() < until {
+        self.proposals.state.lock().pauses.push(until);
+        WritePause { queue: Arc::clone(&self.proposals), until }
+    }
+
+    /// Returns once the machine shows the proposals that were in flight, or the pause has ended.
+    ///
+    /// # Errors
+    /// This replica does not lead.
+    pub async fn drain(&self, pause: &WritePause) -> Result<(), ReadError> {
+        let queue = &self.proposals;
+        while (queue.load().1 > 0 || queue.is_expiring.load(Ordering::Acquire)) && pause.holds() {
             sleep(DRAIN_POLL_INTERVAL).await;
         }
-        self.read_barrier().await?;
-        Ok((pause, self.applied_count()))
+        self.read_barrier().await
     }
 
     /// If true, no later log entry was committed before the call.

@@ -7,8 +7,10 @@
 
 mod confirmation;
 pub(crate) mod local_read;
+mod points;
 pub(crate) mod queries;
 pub(crate) mod read_index;
+mod readings;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +20,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
-use rivermark_commands::codec::Reader;
+use rivermark_commands::codec::{Reader, WireValue};
+use rivermark_commands::point::PointQuery;
 use rivermark_commands::script::Publish;
 use rivermark_commands::{
     Command, Effect, Outcome, Part, PartBuilder, Query, Rejection, ScriptRunner, Tally,
@@ -36,6 +39,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use self::local_read::LocalRead;
+use self::points::Points;
 use self::read_index::ReadIndex;
 use super::counters::Counters;
 use super::endpoint::{
@@ -62,6 +66,7 @@ pub struct ShardHost {
     pub memory_max: AtomicU64,
     pub scripts: Arc<Runner>,
     pub messages: Arc<LoggedMessages>,
+    points: Arc<Points>,
 }
 
 impl ShardHost {
@@ -72,6 +77,7 @@ impl ShardHost {
         Arc::new(Self {
             scripts: Arc::new(Runner::new(script_clocks(), on_refusal)),
             messages: Arc::default(),
+            points: Arc::default(),
             node: OnceLock::new(),
             links: OnceLock::new(),
             waiters_by_shard: RwLock::default(),
@@ -152,6 +158,16 @@ impl ShardHost {
                     Outcome::Integer((replica.is_busy_with_scripts() || messages.is_working(&replica)).into())
                 }
             }])
+        })
+    }
+
+    fn answer_for_standby(&self, shard: ShardId, query: PointQuery) -> BoxFuture<'static, QueryAnswer> {
+        let (node, replica, points) = (self.node(), self.led_replica(shard), Arc::clone(&self.points));
+        Box::pin(async move {
+            let answer = points.answer(&node?, &replica?, query).await?;
+            let mut encoded = Vec::new();
+            answer.encode(&mut encoded);
+            Ok(vec![Outcome::Bytes(encoded.into())])
         })
     }
 
@@ -275,6 +291,9 @@ impl LeaderEndpoint for ShardHost {
         vote: Option<FollowerVote>,
         _: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
+        if let [Query::Point(query)] = &*queries {
+            return self.answer_for_standby(shard, PointQuery::clone(query));
+        }
         if let [query @ (Query::KillScript | Query::IsBusy | Query::Published(_))] = &*queries {
             return self.answer_as_leader(shard, query.clone());
         }

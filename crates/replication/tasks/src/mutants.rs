@@ -141,6 +141,12 @@ pub enum Mutant {
     SkipDeferredAttempt,
     /// A read that has deferred its first attempt makes it although its client has gone.
     AttemptForGoneClient,
+    /// The shards of a source are read one after the other, without a pause.
+    TakePointWithoutPause,
+    /// A promotion leaves out the writes that were in transit between the source's shards.
+    PromoteWithoutCompletion,
+    /// A standby's shards show what is staged before its point is committed.
+    ShowBeforeCommit,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

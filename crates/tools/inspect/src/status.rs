@@ -310,6 +310,9 @@ pub struct StandbyStatus {
     pub follower_silent_ms: Option<u64>,
     /// What keeps the follower from copying. Empty if nothing does.
     pub problem: String,
+    /// What the follower has found that needs a person, although it goes on copying. Empty if there is nothing.
+    #[serde(default)]
+    pub warning: String,
 }
 
 /// For people: `12 steps left, 3.0 GB to copy, about 50 s`.

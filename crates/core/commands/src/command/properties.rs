@@ -6,7 +6,8 @@ use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
     ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, LOGGED_MESSAGES, LONG_SCRIPTS, MACHINE_VERSION,
-    ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
+    ORDERED_OUTBOX, OUTBOX, POINTS, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES,
+    WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -143,6 +144,9 @@ impl Command {
             Self::Erase(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::ResetTime(_) => Keyless, Named, Everywhere, TIME_RESET, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Standby(it) =>
+                it.keys(), Named, if it.is_staging() { Owner } else { Everywhere }, POINTS, it.needs_memory(),
+                if it.is_staging() { Planned } else { Exempt }, Whole, NO_DATA;
             Self::SetRole(_) => Keyless, Named, Everywhere, STANDBY, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Queue(it) => one(it.key()), Named, Owner, it.version(), it.needs_memory(), Planned, Whole, NO_DATA;
@@ -171,6 +175,7 @@ impl Command {
             | Self::Restore(_)
             | Self::Load(_)
             | Self::Merge(_)
+            | Self::Standby(_)
             | Self::Transaction(_)
             | Self::Outbox(_) => false,
             Self::Queue(command) => {
@@ -201,7 +206,7 @@ impl Command {
             return matches!(**command, OutboxCommand::BeginMove { .. } | OutboxCommand::PostStream(..));
         }
         // Each call of a script is checked by itself.
-        !matches!(self, Self::Script(_) | Self::Refused(..)) && self.fence() != Exempt
+        !matches!(self, Self::Script(_) | Self::Refused(..) | Self::Standby(_)) && self.fence() != Exempt
     }
 
     /// The id of the import whose transaction or move this is. See [`QueueCommand::ImportWrite`].

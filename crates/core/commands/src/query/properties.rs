@@ -2,7 +2,7 @@
 
 use rivermark_types::versions::{
     ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, LOGGED_MESSAGES, LONG_SCRIPTS, ORDERED_OUTBOX, OUTBOX,
-    PREPARED_RESTORE, QUEUES, READ_INDEX, RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS,
+    POINTS, PREPARED_RESTORE, QUEUES, READ_INDEX, RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS,
     WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
@@ -135,6 +135,7 @@ impl Query {
             // It waits too, or a promotion would not resume a stream that the follower is renaming.
             Self::Importing => Keyless, Database(None), Everywhere(Total::Keys), STANDBY, Planned, UNCOUNTED, Unknown;
             Self::PrepareRestore(key, _) => one(key), Named, Owner, PREPARED_RESTORE, Planned, UNCOUNTED, Unknown;
+            Self::Point(_) => Keyless, Named, Everywhere(Total::Sum), POINTS, Exempt, UNCOUNTED, Unknown;
             Self::KillScript | Self::IsBusy => Keyless, Named, Everywhere(Total::Sum), LONG_SCRIPTS, Exempt, UNCOUNTED, Unknown;
             Self::Published(_) => Keyless, Named, Everywhere(Total::Sum), LOGGED_MESSAGES, Exempt, UNCOUNTED, Unknown;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED, Unknown;

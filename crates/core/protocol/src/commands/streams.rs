@@ -39,6 +39,7 @@ const ADMIN: CommandFlags = CommandFlags::ADMIN.with(CommandFlags::NO_MULTI);
 const OWN: &str = "Rivermark 0.3";
 const OWN_0_4: &str = "Rivermark 0.4";
 const OWN_0_5: &str = "Rivermark 0.5";
+const OWN_0_6: &str = "Rivermark 0.6";
 
 const fn row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Stream, parse).flags(flags).also(AclCategories::STREAM)
@@ -271,6 +272,11 @@ const XSTANDBY: &[CommandSpec] = &[
         "O(N) for N shards and changes",
         "Lists the keys that have changed since an earlier reply.",
     ),
+    standby_row("xstandby|commit", 3, ADMIN, xstandby::commit).doc(
+        OWN_0_6,
+        "O(N) for N staged keys",
+        "Makes a staged point the copy of a standby.",
+    ),
     standby_row("xstandby|follow", 8, ADMIN, xstandby::follow).doc(
         OWN_0_5,
         "O(N) for N shards",
@@ -286,10 +292,20 @@ const XSTANDBY: &[CommandSpec] = &[
         "O(1)",
         "Describes the cluster's role, and the copy of a standby.",
     ),
+    standby_row("xstandby|point", -3, READONLY, xstandby::point).doc(
+        OWN_0_6,
+        "O(N) for N shards",
+        "Keeps the state of all shards at one instant.",
+    ),
     standby_row("xstandby|promote", -2, ADMIN, xstandby::promote).doc(
         OWN_0_5,
         "O(N) for N suspended streams and their pending entries",
         "Makes a standby accept writes.",
+    ),
+    standby_row("xstandby|read", -3, READONLY, xstandby::read).doc(
+        OWN_0_6,
+        "O(N) for N changes or keys",
+        "Returns the changes up to a point, or the fingerprints of keys.",
     ),
     standby_row("xstandby|rename", 5, ADMIN, xstandby::rename).keys(2, 3, &["RW", "access", "update"]).doc(
         OWN_0_5,
@@ -300,6 +316,11 @@ const XSTANDBY: &[CommandSpec] = &[
         OWN_0_5,
         "O(1)",
         "Records the progress of a standby's follower.",
+    ),
+    standby_row("xstandby|stage", 3, ADMIN, xstandby::stage).doc(
+        OWN_0_6,
+        "O(N) for N changes",
+        "Applies changes that stay hidden until their point is committed.",
     ),
 ];
 

@@ -10,6 +10,8 @@ use crate::commands::{CommandGroup, CommandSpec, table};
 const NOT_IN_SCRIPTS: &[&str] = &[
     // The scripts share a cluster, which one of them promotes.
     "ERR this cluster is not a standby",
+    // It needs a wrong clock.
+    "ERR the standby's time is ahead",
     // The nodes have different configurations.
     "ERR The user default was not changed",
     "ERR This instance has cluster support disabled",

@@ -38,9 +38,20 @@ impl Machine {
     pub fn complete(
         mut self,
         now: UnixMillis,
-        mut incoming: BTreeMap<MessageId, OutboxMessage>,
+        incoming: BTreeMap<MessageId, OutboxMessage>,
         blobs: &dyn Blobs,
     ) -> BlobResult<CompletedShard> {
+        let displaced = self.receive_all(now, incoming, blobs)?;
+        Ok(CompletedShard { snapshot: self.snapshot(), displaced })
+    }
+
+    /// Like [`Self::complete`], and returns the displaced streams.
+    pub(crate) fn receive_all(
+        &mut self,
+        now: UnixMillis,
+        mut incoming: BTreeMap<MessageId, OutboxMessage>,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<Vec<Arc<LeavingStream>>> {
         for (id, message) in self.cross_shard.inbox.queued() {
             if let InboxMessage::Part(part) = message {
                 incoming.insert(id, OutboxMessage::Part(part.clone()));
@@ -48,7 +59,7 @@ impl Machine {
         }
         let stamp = now.max(self.last_stamp);
         let (displaced, ..) = self.change(stamp, blobs, |change, _| receive(change, incoming))?;
-        Ok(CompletedShard { snapshot: self.snapshot(), displaced })
+        Ok(displaced)
     }
 }
 

@@ -22,7 +22,7 @@ wire_struct! {
 }
 
 impl Outline {
-    pub(super) fn of(object: ObjectRef<'_>) -> Self {
+    pub(crate) fn of(object: ObjectRef<'_>) -> Self {
         let (counters, value_type, totals) = match object {
             ObjectRef::Stream(stream) => (counters(stream), None, totals(stream)),
             ObjectRef::Value(value) => {

@@ -85,9 +85,10 @@ impl Tiered for Machine {
         usage += self.cross_shard.inbox.streams().map(|(_, stream)| Usage::of(stream)).sum();
         usage += self.migration.detached_keys().map(Keyspace::usage).unwrap_or_default();
         let keyspaces = [&self.keyspace].into_iter().chain(self.migration.detached_keys());
+        let staged = self.cross_shard.staged.as_ref().map(|staged| staged.usage()).unwrap_or_default();
         Footprint {
             stored: self.memory_bytes() as u64,
-            fresh: if has_history { usage.fresh_bytes } else { 0 },
+            fresh: if has_history { usage.fresh_bytes + staged.fresh_bytes } else { 0 },
             cold: usage.cold_bytes,
             garbage: self.keyspace.garbage(),
             value_records: keyspaces.map(|keys| keys.values().record_bytes() as u64).sum(),
@@ -132,7 +133,8 @@ impl Tiered for Machine {
         let arriving =
             self.cross_shard.inbox.arriving.iter().filter(|(id, _)| !self.sharing.staged.contains_key(id));
         let arriving = arriving.filter_map(|(_, arriving)| arriving.object.as_ref()?.1.stream());
-        let streams = self.own_and_detached().map(|(_, stream)| stream).chain(leaving).chain(arriving);
+        let kept = self.own_and_detached().chain(self.cross_shard.staged_streams());
+        let streams = kept.map(|(_, stream)| stream).chain(leaving).chain(arriving);
         Roots {
             last_id: self.last_blob(),
             last_attach: self.last_attach(),

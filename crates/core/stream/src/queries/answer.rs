@@ -105,7 +105,8 @@ table! {
         // The host has compared it.
         Query::SlotEpoch(_) => Ok(Outcome::Done), 0, ();
         // Only the host knows.
-        Query::Followers { .. } | Query::ReadIndex | Query::KillScript | Query::IsBusy | Query::Published(_) => Ok(Outcome::Nil), 0, ();
+        Query::Followers { .. } | Query::ReadIndex | Query::KillScript | Query::IsBusy | Query::Published(_) | Query::Point(_) =>
+            Ok(Outcome::Nil), 0, ();
         Query::Changes { after, seen } => Ok(keys::changes(view, *after, *seen)), 0, ();
         Query::Importing => Ok(keys::importing(view)), 0, ();
         // Decoding a member takes far longer than copying its bytes into a reply.

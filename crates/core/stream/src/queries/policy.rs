@@ -30,7 +30,7 @@ pub(super) fn account(view: &View<'_>, key: &StreamKey, name: &GroupName) -> Out
         account: stream.account_of(group),
         origins: group.origins().to_vec(),
         redriven_bytes: group.jobs.redriven_bytes() as u64,
-        is_suspended: stream.is_suspended(),
+        is_suspended: stream.is_suspended() || (view.queues.holds_point && stream.has_policies()),
     }))
 }
 
@@ -44,7 +44,7 @@ fn of_stream(view: &View<'_>, stream: &Stream) -> StreamPolicyInfo {
         delayed: state.map_or(0, |state| state.delayed().len() as u64),
         next_due: state.and_then(|state| state.next_due()),
         lost: state.map_or(0, |state| state.head.lost),
-        is_suspended: stream.is_suspended(),
+        is_suspended: stream.is_suspended() || (view.queues.holds_point && stream.has_policies()),
     }
 }
 

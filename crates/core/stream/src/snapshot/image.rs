@@ -25,6 +25,7 @@ use crate::outbox::records::cross_shard_records;
 use crate::outbox::sharing::Sharing;
 use crate::queues::QueueState;
 use crate::session::Sessions;
+use crate::staging::StagedPoint;
 use crate::stream::Stream;
 use crate::value::Value;
 use crate::version::Version;
@@ -148,11 +149,27 @@ impl Snapshot {
             .chain((self.published > 0).then(|| Record::of(tag::PUBLISHED, &self.published)))
             .chain(self.removed_keys.iter().map(|removed| Record::of(tag::REMOVED_KEYS, removed)))
             .chain((self.queues.assigned.epoch > 0).then(|| Record::of(tag::ROLE, &self.queues.assigned)))
+            .chain(self.queues.holds_point.then(|| Record::of(tag::HOLDS_POINT, &true)))
             .chain((!self.losses.is_empty()).then(|| Record::of(tag::LOSSES, &self.losses)))
             .chain(self.terms.latest().map(|_| Record::of(tag::TERMS, &self.terms)))
             .chain(keys)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)
             .chain(cross_shard_records(&self.cross_shard, self.version))
+            .chain(self.cross_shard.staged.iter().flat_map(|staged| self.staged_records(staged)))
+    }
+
+    /// They come last: all keys behind the first of them are staged.
+    fn staged_records<'a>(&self, staged: &'a StagedPoint) -> impl Iterator<Item = Record<'a>> + use<'a> {
+        let version = self.version;
+        let waiting = staged.waiting.iter().flat_map(|(key, all)| {
+            all.iter().map(|edits| Record::of(tag::STAGED_EDITS, &(key.clone(), edits.clone())))
+        });
+        let removed = staged.keys().filter(|(_, object)| object.is_none());
+        let kept = staged.keys().filter_map(|(key, object)| Some((key, object?.view())));
+        std::iter::once(Record::of(tag::STAGED_POINT, &(staged.point, staged.bytes)))
+            .chain(waiting)
+            .chain(removed.map(|(key, _)| Record::of(tag::STAGED_REMOVAL, key)))
+            .chain(kept.flat_map(move |(key, object)| snapshot_records(Cow::Borrowed(key), object, version)))
     }
 }

@@ -103,6 +103,7 @@ pub(crate) struct GroupHead {
 }
 
 /// A consumer without its pending entries.
+#[derive(PartialEq, Eq)]
 pub(crate) struct ConsumerHead {
     pub id: u64,
     pub name: ConsumerName,
@@ -131,6 +132,7 @@ pub(crate) struct SettingsTail {
 }
 
 /// The state of idempotent ids, without the ids themselves.
+#[derive(PartialEq, Eq)]
 pub(crate) struct IdempotenceHead {
     pub duration_s: Option<u32>,
     pub pairs_max: Option<u32>,
@@ -292,7 +294,7 @@ fn encode_group(name: &GroupName, group: &Group, out: &mut Vec<u8>) {
         .write(out);
 }
 
-fn consumer_head(id: ConsumerId, consumer: &Consumer) -> ConsumerHead {
+pub(crate) fn consumer_head(id: ConsumerId, consumer: &Consumer) -> ConsumerHead {
     ConsumerHead {
         id: id.0,
         name: consumer.name.clone(),
@@ -301,7 +303,7 @@ fn consumer_head(id: ConsumerId, consumer: &Consumer) -> ConsumerHead {
     }
 }
 
-fn idempotence_head(idempotence: &Idempotence) -> IdempotenceHead {
+pub(crate) fn idempotence_head(idempotence: &Idempotence) -> IdempotenceHead {
     IdempotenceHead {
         duration_s: idempotence.duration_s,
         pairs_max: idempotence.pairs_max,

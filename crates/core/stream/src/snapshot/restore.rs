@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 
+use crate::outbox::CrossShardState;
+use crate::staging::StagedPoint;
 use bytes::Bytes;
 use rivermark_commands::Tiered;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::outcome::Outcome;
-use rivermark_types::{BlobId, EntryId, Roots, SessionId, UnixMillis};
+use rivermark_types::{BlobId, EntryId, Roots, SessionId, StreamKey, UnixMillis};
 
 use super::error::RestoreError;
 use super::object_restore::ObjectRestore;
@@ -45,6 +47,7 @@ pub struct SnapshotRestore {
     position: u64,
     script_time_us: u64,
     published: u64,
+    staged: Option<Box<StagedPoint>>,
     object: ObjectRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -117,7 +120,7 @@ impl SnapshotRestore {
                 Ok(Machine {
                     keyspace,
                     sessions,
-                    cross_shard: cross_shard.finish()?,
+                    cross_shard: CrossShardState { staged: self.staged, ..cross_shard.finish()? },
                     queues,
                     bounds,
                     migration,
@@ -165,6 +168,10 @@ impl SnapshotRestore {
             tag::REMOVED_KEYS => self.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?),
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
             tag::ROLE => self.queues.assigned = WireValue::decode(&mut reader)?,
+            tag::HOLDS_POINT => self.queues.holds_point = bool::decode(&mut reader)?,
+            tag::STAGED_POINT | tag::STAGED_REMOVAL | tag::STAGED_EDITS => {
+                self.take_staged(kind, &mut reader)?
+            }
             tag::TERMS => self.keyspace.terms = WireValue::decode(&mut reader)?,
             tag::LOSSES => self.keyspace.losses = WireValue::decode(&mut reader)?,
             tag::SHARING => self.sharing = Some(Sharing::decode(&mut reader)?),
@@ -185,7 +192,8 @@ impl SnapshotRestore {
                 self.close_object()?;
                 self.take_of_object(kind, &mut reader)?;
                 let is_unknown = |version| version > self.keyspace.version();
-                if !self.cross_shard.expects_stream() && self.object.version().is_none_or(is_unknown) {
+                let is_visible = !self.cross_shard.expects_stream() && self.staged.is_none();
+                if is_visible && self.object.version().is_none_or(is_unknown) {
                     return Err(RestoreError::Contradiction("a key version that was never issued"));
                 }
             }
@@ -222,12 +230,32 @@ impl SnapshotRestore {
                 roots.sections.push(Summary::decode(reader)?.reference());
             }
             tag::TAIL if self.is_skipping => roots.tails.push(Row::decode(reader)?.block.reference()),
-            _ if kind == tag::SESSION || is_cross_shard(kind) || is_of_migration(kind) => {
+            _ if [tag::SESSION, tag::STAGED_POINT].contains(&kind)
+                || is_cross_shard(kind)
+                || is_of_migration(kind) =>
+            {
                 self.is_skipping = false
             }
             _ => {}
         }
         Ok(self.is_skipping)
+    }
+
+    fn take_staged(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        self.close_object()?;
+        match (kind, &mut self.staged) {
+            (tag::STAGED_POINT, None) => {
+                let (point, bytes) = WireValue::decode(reader)?;
+                self.staged = Some(Box::new(StagedPoint::new(point, bytes)));
+            }
+            (tag::STAGED_REMOVAL, Some(staged)) => staged.put(&StreamKey::decode(reader)?, None),
+            (tag::STAGED_EDITS, Some(staged)) => {
+                let (key, edits): (StreamKey, Bytes) = WireValue::decode(reader)?;
+                staged.waiting.entry(key.detached()).or_default().push(Bytes::copy_from_slice(&edits));
+            }
+            _ => return Err(RestoreError::Contradiction("a staged record out of place")),
+        }
+        Ok(())
     }
 
     fn take_of_object(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
@@ -314,6 +342,9 @@ impl SnapshotRestore {
             self.cross_shard.take_stream(key, object)
         } else if object.view().value().is_some_and(|value| value.length() == 0) {
             Err(RestoreError::Contradiction("a value without members"))
+        } else if let Some(staged) = &mut self.staged {
+            staged.put(&key, Some(object));
+            Ok(())
         } else if self.migration.expects_stream() {
             self.migration.take_stream(key, object)
         } else if self.keyspace.restore(key, object) {

@@ -27,7 +27,7 @@ use crate::stream::row::Row;
 use crate::stream::section::Summary;
 
 /// No group ever has this many consumers. The limit keeps numbers from running out.
-const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
+pub(crate) const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
 const QUEUE_OUT_OF_PLACE: RestoreError = RestoreError::Contradiction("an entry of a key queue out of place");
 
 /// The stream whose records are currently being read.

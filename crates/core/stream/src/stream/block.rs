@@ -349,6 +349,19 @@ impl Block {
         if block.is_valid() { Ok(block) } else { Err(DecodeError::Invalid("block")) }
     }
 
+    /// If the block only has more entries than `earlier`, its encoding without the packed bytes of that.
+    pub fn encode_growth(&self, earlier: &Self) -> Option<Bytes> {
+        let packed = self.packed.strip_prefix(&earlier.packed[..])?.to_vec();
+        Some(Self { packed, fingerprint: OnceLock::new(), ..*self }.to_blob())
+    }
+
+    /// Reverses [`Self::encode_growth`].
+    pub fn grown(&self, growth: &Bytes) -> Result<Self, DecodeError> {
+        let mut block = Self::decode_trusted(&mut Reader::new(growth))?;
+        block.packed = [&self.packed[..], &block.packed].concat();
+        if block.is_valid() { Ok(block) } else { Err(DecodeError::Invalid("block")) }
+    }
+
     fn decode_trusted(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             first: EntryId::decode(reader)?,

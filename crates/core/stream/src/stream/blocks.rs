@@ -3,6 +3,8 @@
 //! Invariants: there are sections only if there is a tail; a section's key is above every id of the previous section, and
 //! not above any of its own. After a [`MissingBlob`](rivermark_commands::MissingBlob), they may not hold.
 
+mod replacing;
+
 use std::io;
 use std::sync::Arc;
 

@@ -17,6 +17,7 @@ use rivermark_commands::command::{IdempotentId, Settings};
 use rivermark_commands::outcome::IdempotenceInfo;
 use rivermark_types::{EntryId, UnixMillis};
 
+use crate::chunk_map::side_by_side;
 use crate::sizes;
 
 /// A stream's pairs (an idempotent id and its entry), and the limits that apply to them.
@@ -35,6 +36,9 @@ pub(crate) struct Idempotence {
     /// The size of all producers and their pairs.
     bytes: usize,
 }
+
+/// The id under which a pair is kept, and the real id of its entry if that is delayed.
+pub(crate) type PairEntry = (EntryId, Option<EntryId>);
 
 /// The pairs of one producer, indexed both ways.
 #[derive(Clone, Debug, Default)]
@@ -182,6 +186,35 @@ impl Idempotence {
             .flat_map(|(producer, pairs)| pairs.entries.iter().map(move |(id, entry)| (producer, id, *entry)))
     }
 
+    /// The pairs that differ, as producer and id, each with its entry and the real id of that if it is delayed.
+    pub fn changes_since<'a>(
+        &'a self,
+        old: &'a Self,
+    ) -> impl Iterator<Item = (&'a Bytes, &'a Bytes, Option<PairEntry>)> {
+        let pairs = |producer: Option<&'a Arc<Producer>>| {
+            producer.into_iter().flat_map(|it| {
+                it.entries.iter().map(|(id, entry)| (id, (*entry, it.delayed.get(id).copied())))
+            })
+        };
+        let producers = side_by_side(old.producers.iter(), self.producers.iter());
+        let changed = producers.filter(|(_, old, new)| old.map(Arc::as_ptr) != new.map(Arc::as_ptr));
+        changed.flat_map(move |(producer, old, new)| {
+            let changed = side_by_side(pairs(old), pairs(new)).filter(|(_, old, new)| old != new);
+            changed.map(move |(id, _, entry)| (producer, id, entry))
+        })
+    }
+
+    /// Sets or removes a pair without checking limits.
+    pub fn set_pair(&mut self, producer: &Bytes, id: &Bytes, entry: Option<PairEntry>) {
+        self.forget(producer, id);
+        if let Some((entry, delayed)) = entry {
+            self.restore(Bytes::copy_from_slice(producer), Bytes::copy_from_slice(id), entry);
+            if let Some(delayed) = delayed {
+                self.mark_delayed(producer, id, delayed);
+            }
+        }
+    }
+
     pub fn memory_bytes(&self) -> usize {
         sizes::IDEMPOTENCE + self.bytes
     }
@@ -203,16 +236,24 @@ impl Idempotence {
     }
 
     fn forget_first(&mut self, name: &Bytes) {
-        let Some(producer) = self.producers.get_mut(name) else { return };
-        let pairs = Arc::make_mut(producer);
-        let Some((entry, id)) = pairs.ids.pop_first() else { return };
-        pairs.entries.remove(&id);
-        pairs.delayed.remove(&id);
+        if let Some((_, id)) = self.producers.get(name).and_then(|pairs| pairs.ids.first().cloned()) {
+            self.forget(name, &id);
+        }
+    }
+
+    fn forget(&mut self, name: &Bytes, id: &Bytes) {
+        let Some(pairs) = self.producers.get_mut(name).map(Arc::make_mut) else { return };
+        let Some((oldest, entry)) = pairs.ids.first().map(|(it, _)| *it).zip(pairs.entries.remove(id)) else {
+            return;
+        };
+        pairs.ids.remove(&(entry, id.clone()));
+        pairs.delayed.remove(id);
         self.bytes -= sizes::IDEMPOTENT_ID + id.len();
-        self.oldest.remove(&(entry, name.clone()));
+        // The caller's name may keep a whole log entry in memory.
+        let Some((_, own_name)) = self.oldest.take(&(oldest, name.clone())) else { return };
         match pairs.ids.first() {
             Some((next, _)) => {
-                self.oldest.insert((*next, name.clone()));
+                self.oldest.insert((*next, own_name));
             }
             None => {
                 self.producers.remove(name);

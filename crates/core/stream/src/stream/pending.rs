@@ -243,6 +243,15 @@ impl Pending {
         self.by_id.iter()
     }
 
+    pub fn by_id(&self) -> &ChunkMap<EntryId, PendingRecord> {
+        &self.by_id
+    }
+
+    /// Every released entry has a lower [`Owner::Released`] number.
+    pub fn next_sequence(&self) -> u64 {
+        self.next_sequence
+    }
+
     /// Counting takes a step for each run of records, not for each record.
     pub fn count_after(&self, id: EntryId) -> u64 {
         id.successor().map_or(0, |first| self.by_id.between(first, None).count() as u64)
@@ -320,6 +329,11 @@ impl Pending {
 impl Pending {
     pub fn order_key_of(&self, id: EntryId) -> Option<OrderKey> {
         self.key_queues.as_ref()?.of_entry.get(&id).copied()
+    }
+
+    /// The key queue of each member.
+    pub fn all_order_keys(&self) -> ChunkMap<EntryId, OrderKey> {
+        self.key_queues.as_ref().map(|key_queues| key_queues.of_entry.clone()).unwrap_or_default()
     }
 
     /// Whether an entry has to wait for another member of a key queue.

@@ -171,7 +171,7 @@ impl List {
         }
     }
 
-    fn insert(&mut self, position: usize, item: Item<'_>) {
+    pub(super) fn insert(&mut self, position: usize, item: Item<'_>) {
         match self {
             Self::Packed(packed) if packed.has_room_for(item.len()) => {
                 packed.splice(position..position, Some(MemberRef::of(item)));
@@ -187,7 +187,7 @@ impl List {
         }
     }
 
-    fn remove(&mut self, positions: Range<usize>) {
+    pub(super) fn remove(&mut self, positions: Range<usize>) {
         match self {
             Self::Packed(_) if positions.is_empty() => {}
             Self::Packed(packed) => packed.splice(positions, None),

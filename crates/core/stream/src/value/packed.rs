@@ -33,6 +33,11 @@ pub(crate) struct Packed {
 }
 
 impl Packed {
+    pub(super) fn is_clone_of(&self, other: &Self) -> bool {
+        std::ptr::eq(&self.bytes[..], &other.bytes[..])
+            || (self.kind == other.kind && self.iter().eq(other.iter()))
+    }
+
     pub(super) fn new(kind: ValueType) -> Self {
         Self { bytes: Text::default(), kind, length: 0, text_bytes: 0, encoded_bytes: 0 }
     }

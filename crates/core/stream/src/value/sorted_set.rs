@@ -120,7 +120,7 @@ impl SortedSet {
     }
 
     /// Returns whether it was a member.
-    fn remove(&mut self, name: &[u8]) -> bool {
+    pub(super) fn remove(&mut self, name: &[u8]) -> bool {
         match self {
             Self::Packed(packed) => {
                 let Some((rank, _)) = packed.find(name) else { return false };

@@ -51,6 +51,10 @@ impl SortedTree {
         self.ranked.len()
     }
 
+    pub(super) fn ranked(&self) -> &ChunkMap<(Score, Text), ()> {
+        &self.ranked
+    }
+
     pub(super) fn has_stale_names(&self) -> bool {
         !self.stale.is_empty()
     }

@@ -133,6 +133,26 @@ impl Table {
         is_valid
     }
 
+    /// `None` while the table is packed.
+    pub(super) fn by_number(&self) -> Option<&ChunkMap<u64, (Text, Text)>> {
+        if let Self::Tree(tree) = self { Some(&tree.in_order) } else { None }
+    }
+
+    /// Sets or removes the member with a number. A member of the same name is replaced too.
+    pub(super) fn set_numbered(&mut self, number: u64, member: Option<MemberRef<'_>>) {
+        if let Self::Packed(packed) = self {
+            *self = Self::Tree(Tree::of(packed.iter()));
+        }
+        let Self::Tree(tree) = self else { unreachable!("it was just unpacked") };
+        if let Some((name, _)) = tree.in_order.get(&number).cloned() {
+            tree.remove(&name);
+        }
+        if let Some(member) = member {
+            tree.remove(&member.name);
+            tree.append(member);
+        }
+    }
+
     /// Returns false if there is no such member.
     fn replace(&mut self, name: &[u8], value: &[u8]) -> bool {
         match self {

@@ -8,4 +8,5 @@ mod measure;
 mod migrations;
 mod model;
 mod queues;
+mod standby_copy;
 mod text;

@@ -1,5 +1,5 @@
 //! Compares the machine with the naive model: every outcome, every read, every invariant. On the way, the
-//! machine is replayed and restored from snapshots.
+//! machine is replayed, restored from snapshots, and copied to a standby.
 
 mod cold;
 mod commands;
@@ -15,6 +15,7 @@ mod workload;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::fresh::AllFresh;
+use crate::standby_copy::StandbyCopy;
 use bytes::Bytes;
 use naive::Naive;
 use proptest::prelude::*;
@@ -199,6 +200,7 @@ fn run(batches: &[(u64, Vec<Command>)], snapshot_every: usize, cut: usize) {
         version: versions::FIRST,
     };
     let mut machine = machine();
+    let mut copy = StandbyCopy::new(newer::settings(RUN_ENTRIES_MAX));
     let mut log = Vec::new();
     let mut now = 100;
     for (at, (elapsed, commands)) in batches.iter().enumerate() {
@@ -216,6 +218,10 @@ fn run(batches: &[(u64, Vec<Command>)], snapshot_every: usize, cut: usize) {
             check(&again, &NoBlobs).expect("the invariants hold of a restored machine");
             assert_eq!(again.digest(), machine.digest());
             machine = again;
+        }
+        if (at + cut).is_multiple_of(5) {
+            copy.follow(&machine, now);
+            same_state(&copy.machine, &model, now);
         }
     }
     let mut replayed = self::machine();

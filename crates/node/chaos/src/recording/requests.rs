@@ -213,6 +213,7 @@ impl Translation<'_> {
             | Command::Amend(_)
             | Command::Erase(_)
             | Command::ResetTime(_)
+            | Command::Standby(_)
             | Command::SetRole(_) => {}
             Command::XSetId(_)
             | Command::XIdmpRecord(_)

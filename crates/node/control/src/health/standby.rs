@@ -23,6 +23,7 @@ pub(crate) fn local_progress(raft: &RaftNode) -> Option<wire::CopyProgress> {
         age_ms: progress.age_ms(now),
         silent_ms: now.since_ms(progress.reported_at),
         problem: progress.problem,
+        warning: progress.warning,
     })
 }
 
@@ -42,6 +43,7 @@ pub(super) fn status(topology: &Topology, latest: &[&wire::ReplicaStatus]) -> Op
         age_ms: progress.and_then(|it| it.age_ms),
         follower_silent_ms: progress.map(|it| it.silent_ms),
         problem: progress.map(|it| it.problem.clone()).unwrap_or_default(),
+        warning: progress.map(|it| it.warning.clone()).unwrap_or_default(),
     })
 }
 
@@ -96,7 +98,11 @@ pub(super) fn finding(status: &StandbyStatus) -> Option<Finding> {
         Some(age_ms) if age_ms > AGE_MS_MAX => {
             format!("the standby's copy is {} old", human::duration(age_ms))
         }
-        Some(_) => return None,
+        Some(_) if status.warning.is_empty() => return None,
+        Some(_) => {
+            let what = "the standby's follower has found a problem, and goes on copying";
+            return Some(Finding::new("follower-warning", what, status.warning.clone()));
+        }
     };
     Some(Finding::new(
         "standby-behind",

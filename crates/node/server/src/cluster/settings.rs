@@ -73,7 +73,7 @@ fn missing_commands(topology: &Topology, shard: ShardId, machine: &Machine) -> V
     }
     // The role precedes the slot map, so a new shard has it before it gets any slot.
     if machine.role().epoch < topology.standby().assigned.epoch {
-        missing.push(Command::SetRole(topology.standby().assigned));
+        missing.push(topology.standby().role_command());
     }
     missing.extend(map);
     missing
@@ -120,7 +120,9 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
                 commands.extend(policies::suspensions(&replica, &topology));
             } else {
                 // Settings have no epoch, so a stale topology would restore old ones. A slot map and a role have one, and are urgent.
-                commands.retain(|command| matches!(command, Command::Migration(_) | Command::SetRole(_)));
+                commands.retain(|command| {
+                    matches!(command, Command::Migration(_) | Command::SetRole(_) | Command::Standby(_))
+                });
             }
             if !commands.is_empty() {
                 in_flight.insert(shard, shards.clients.submit(shard, commands));

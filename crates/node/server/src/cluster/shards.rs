@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use self::key_locks::KeyLocks;
-use self::leases::{LeaseError, MoveLease};
+pub(crate) use self::leases::{LeaseError, MoveLease};
 use self::reads::Reads;
 use crate::cluster::reply::{partly_applied, reply_error, unroutable};
 

@@ -1,24 +1,36 @@
-//! XSTANDBY: a source lists its changes, and a standby takes a follower, records its progress, and is promoted.
+//! XSTANDBY: a source lists its changes and serves points, and a standby takes a follower, commits points, and is promoted.
 //!
 //! The metadata shard decides the cluster's role, and each shard enforces it. So a change of the role is complete only once it is in
 //! the log of every shard. Their leaders finish one that was interrupted (`settings.rs`).
+
+mod failure;
+mod points;
+mod staging;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rivermark_cluster::standby::{CopyProgress, CopySource, StandbyChange, StandbyRefusal};
 use rivermark_cluster::{self as metadata, Topology};
+use rivermark_commands::Rejection;
+use rivermark_commands::codec::WireValue;
+use rivermark_commands::command::StageMode;
 use rivermark_commands::command::{QueueCommand, Role, ShardPair};
 use rivermark_commands::outcome::{Changes, Transfer, Transfers};
-use rivermark_commands::{Command, Outcome, Query};
+use rivermark_commands::point::{ReadRequest, Setback};
+use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::commands::parsed::StandbyRequest;
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
+use rivermark_standby::messages::{self, CommitRequest, PointRequest};
+use rivermark_types::versions;
 use rivermark_types::{ShardId, Stamp, StreamKey, StreamUid, UnixMillis};
 use tokio::time::{Instant, sleep};
 
+use self::failure::Failure;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::{internal, reply_error};
 use crate::cluster::shards::Shards;
@@ -49,13 +61,76 @@ pub async fn execute(
                 Err(ReplyError::NotFollower)
             }
         }
-        StandbyRequest::Report { follower, complete_at, lag_ms, problem, cursor } => {
-            let progress = CopyProgress { complete_at, lag_ms, reported_at: now, problem, cursor };
+        StandbyRequest::Report { follower, complete_at: None, problem, cursor, warning, .. } => {
+            change(cluster, StandbyChange::Heartbeat { follower, now, problem, cursor, warning })
+                .await
+                .map(|()| Frame::OK)
+        }
+        StandbyRequest::Point(request, patterns) => {
+            let mut request: PointRequest = open_request(cluster, &request).await?;
+            request.selection.patterns = patterns;
+            reply(points::take(cluster, shards, request).await)
+        }
+        StandbyRequest::Read(request, patterns) => {
+            let mut request: ReadRequest = open_request(cluster, &request).await?;
+            request.selection.patterns = patterns;
+            reply(points::read(shards, request).await)
+        }
+        StandbyRequest::Stage(request) => {
+            reply(staging::stage(shards, open_request(cluster, &request).await?).await)
+        }
+        StandbyRequest::Commit(request) => {
+            let CommitRequest { follower, point, time, lag_ms, completion, staged } =
+                open_request(cluster, &request).await?;
+            let completion =
+                if completion.is_empty() { Vec::new() } else { messages::seal(&completion).into() };
+            change(
+                cluster,
+                StandbyChange::Commit { follower, point, complete_at: time, lag_ms, now, completion },
+            )
+            .await?;
+            reply(staging::swap(shards, point, staged).await.map(|()| true))
+        }
+        StandbyRequest::Report {
+            follower,
+            complete_at: Some(complete_at),
+            lag_ms,
+            problem,
+            cursor,
+            warning,
+        } => {
+            let progress = CopyProgress {
+                complete_at,
+                lag_ms,
+                reported_at: now,
+                problem,
+                cursor,
+                warning,
+                ..CopyProgress::default()
+            };
             change(cluster, StandbyChange::Report { follower, progress }).await.map(|()| Frame::OK)
         }
         StandbyRequest::Info => info(cluster).await,
         StandbyRequest::Promote { is_forced } => promote(cluster, shards, is_forced).await.map(time),
     }
+}
+
+/// This node may not have heard yet that the upgrade is finished.
+async fn open_request<T: WireValue>(cluster: &ClusterHandle, request: &Bytes) -> Result<T, ReplyError> {
+    if cluster.topology().version() < versions::POINTS
+        && cluster.current_topology().await?.version() < versions::POINTS
+    {
+        return Err(ReplyError::UpgradeIncomplete("run `rivermark cluster finish-upgrade`".into()));
+    }
+    messages::open(request).ok_or(ReplyError::StandbyRequestDamaged)
+}
+
+fn reply<T: WireValue>(result: Result<T, Failure>) -> Result<Frame, ReplyError> {
+    Ok(Frame::Bulk(messages::seal_reply(match result {
+        Ok(value) => Ok(value),
+        Err(Failure::Setback(setback)) => Err(setback),
+        Err(Failure::Error(error)) => return Err(error),
+    })))
 }
 
 /// `now` is from before the shards are asked, so the reply covers every write that was acknowledged by then.
@@ -157,6 +232,7 @@ async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {
         ("age", progress.age_ms(cluster.raft.now()).map_or(Frame::Null, number)),
         ("promoted-at", time(standby.promoted_at)),
         ("cursor", Frame::text(&progress.cursor)),
+        ("point", number(progress.point)),
     ]))
 }
 
@@ -169,14 +245,43 @@ async fn promote(
     if let Role::Standby { .. } = cluster.current_topology().await?.standby().assigned.role {
         let_follower_catch_up(cluster).await?;
     }
-    let assigned =
-        change_role(cluster, shards, StandbyChange::BeginPromotion { is_forced }).await?.standby().assigned;
-    if assigned.role == Role::Promoting && !mutants::is_on(Mutant::PromoteWithoutResuming) {
-        resume_streams(shards).await?;
-    }
+    let began = Instant::now();
+    let assigned = loop {
+        let assigned = change_role(cluster, shards, StandbyChange::BeginPromotion { is_forced })
+            .await?
+            .standby()
+            .assigned;
+        if assigned.role != Role::Promoting {
+            break assigned;
+        }
+        match prepare_promotion(cluster, shards, assigned.epoch).await {
+            Ok(()) => break assigned,
+            Err(Failure::Error(error)) => return Err(error),
+            Err(Failure::Setback(Setback::Migrating)) if began.elapsed() < shards.clients.timeout() => {
+                sleep(CATCH_UP_POLL_INTERVAL).await;
+            }
+            Err(Failure::Setback(Setback::Migrating)) => return Err((&Rejection::Fenced).into()),
+            Err(Failure::Setback(_)) if is_forced => break assigned,
+            Err(Failure::Setback(_)) => return Err(ReplyError::CopyIncomplete),
+        }
+    };
     let end = StandbyChange::EndPromotion { seen_epoch: assigned.epoch, now: cluster.raft.now() };
     change_role(cluster, shards, end).await?;
     Ok(progress(cluster).await?.complete_at)
+}
+
+/// Stages the completion of the last point. A copy that was made key by key has suspended streams instead, which are resumed.
+async fn prepare_promotion(cluster: &ClusterHandle, shards: &Shards, epoch: u64) -> Result<(), Failure> {
+    let progress = progress(cluster).await?;
+    if progress.point == 0 && !mutants::is_on(Mutant::PromoteWithoutResuming) {
+        resume_streams(shards).await?;
+    }
+    if progress.completion.is_empty() || mutants::is_on(Mutant::PromoteWithoutCompletion) {
+        return Ok(());
+    }
+    let point = progress.completed_point();
+    let fragments = messages::open(&progress.completion.into()).ok_or(Setback::Mismatch)?;
+    staging::stage_fragments(shards, epoch, point, StageMode::Completion, fragments).await.map(drop)
 }
 
 /// In a planned switch, the copy is to have all that was written before the promotion was asked for.
@@ -218,7 +323,7 @@ async fn change_role(
 ) -> Result<Arc<Topology>, ReplyError> {
     change(cluster, role).await?;
     let topology = cluster.topology();
-    shards.propose(Command::SetRole(topology.standby().assigned)).await?;
+    shards.propose(topology.standby().role_command()).await?;
     Ok(topology)
 }
 

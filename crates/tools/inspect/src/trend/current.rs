@@ -37,7 +37,7 @@ pub(super) fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>
         oldest_pending_at: group.oldest_delivery().map(UnixMillis::get),
         ack_wait_ms: group.policy().map(|policy| policy.ack_wait_ms),
         is_paused: group.is_paused(UnixMillis::new(now)),
-        is_suspended: stream.is_importing(),
+        is_suspended: stream.is_suspended(),
         ..GroupRow::default()
     }
 }

@@ -220,11 +220,18 @@ pub enum StandbyRequest {
     },
     Report {
         follower: u64,
-        complete_at: Option<UnixMillis>,
+        /// `None` leaves the copy as complete as it is.
+        complete_at: Option<Option<UnixMillis>>,
         lag_ms: u64,
         problem: String,
         cursor: String,
+        warning: String,
     },
+    /// An encoded request, and the patterns of the keys that it may read.
+    Point(Bytes, Vec<Bytes>),
+    Read(Bytes, Vec<Bytes>),
+    Stage(Bytes),
+    Commit(Bytes),
     Info,
     Promote {
         is_forced: bool,

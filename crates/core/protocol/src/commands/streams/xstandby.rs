@@ -1,7 +1,8 @@
-//! `XSTANDBY CHANGES|FOLLOW|RENAME|REPORT|INFO|PROMOTE|HELP ...`
+//! `XSTANDBY CHANGES|POINT|READ|FOLLOW|STAGE|COMMIT|RENAME|REPORT|INFO|PROMOTE|HELP ...`
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use rivermark_commands::command::{IfExists, Rename};
 use rivermark_types::{ShardId, Stamp, UnixMillis};
 
@@ -52,16 +53,49 @@ pub(super) fn rename(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError>
     Ok(Parsed::Node(NodeCommand::FollowerRename { rename: Box::new(rename), follower }))
 }
 
-/// `XSTANDBY REPORT follower complete-at lag problem [cursor]`
+/// `XSTANDBY REPORT follower complete-at|KEEP lag problem [cursor [warning]]`
 pub(super) fn report(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let report = StandbyRequest::Report {
         follower: arguments.at_least(1, ReplyError::Syntax)?,
-        complete_at: Some(number(&mut arguments)?).filter(|ms| *ms > 0).map(UnixMillis::new),
+        complete_at: if arguments.option("KEEP", 0) {
+            None
+        } else {
+            Some(Some(number(&mut arguments)?).filter(|ms| *ms > 0).map(UnixMillis::new))
+        },
         lag_ms: number(&mut arguments)?,
         problem: text(&mut arguments)?,
         cursor: if arguments.left() > 0 { text(&mut arguments)? } else { String::new() },
+        warning: if arguments.left() > 0 { text(&mut arguments)? } else { String::new() },
     };
     arguments.end().map(|()| request(report))
+}
+
+/// `XSTANDBY POINT request [pattern ...]`
+pub(super) fn point(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    Ok(request(StandbyRequest::Point(bytes(&mut arguments)?, patterns(arguments)?)))
+}
+
+/// `XSTANDBY READ request [pattern ...]`
+pub(super) fn read(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    Ok(request(StandbyRequest::Read(bytes(&mut arguments)?, patterns(arguments)?)))
+}
+
+/// `XSTANDBY STAGE request`
+pub(super) fn stage(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    Ok(request(StandbyRequest::Stage(bytes(&mut arguments)?)))
+}
+
+/// `XSTANDBY COMMIT request`
+pub(super) fn commit(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    Ok(request(StandbyRequest::Commit(bytes(&mut arguments)?)))
+}
+
+fn bytes(arguments: &mut Arguments<'_>) -> Result<Bytes, ReplyError> {
+    arguments.text().map(Bytes::copy_from_slice)
+}
+
+fn patterns(mut arguments: Arguments<'_>) -> Result<Vec<Bytes>, ReplyError> {
+    (0..arguments.left()).map(|_| bytes(&mut arguments)).collect()
 }
 
 /// `XSTANDBY INFO`
@@ -81,16 +115,24 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
         &[
             "CHANGES [<shard> <index>[@<stamp>] ...]",
             "    List the keys that have changed since an earlier reply.",
+            "COMMIT <request>",
+            "    Make the point that the follower has staged the standby's copy.",
             "FOLLOW <follower> <epoch> <address> <cluster-id> <selection> <losses>",
             "    Make this cluster a standby, to which only this follower may write.",
             "INFO",
             "    Show the role of this cluster, its source, and the age of its copy.",
+            "POINT <request> [<pattern> ...]",
+            "    Keep the state of all shards at this instant for a follower.",
             "PROMOTE [FORCE]",
             "    Stop the follower, resume all queues, and accept writes. FORCE accepts an incomplete copy.",
+            "READ <request> [<pattern> ...]",
+            "    Return the changes up to a point, or the fingerprints of keys.",
             "RENAME <key> <newkey> <follower>",
             "    Rename a key for the follower, also between shards.",
-            "REPORT <follower> <complete-at> <lag> <problem> [<cursor>]",
+            "REPORT <follower> <complete-at>|KEEP <lag> <problem> [<cursor> [<warning>]]",
             "    Record the progress of the follower.",
+            "STAGE <request>",
+            "    Apply changes that nobody sees until their point is committed.",
         ],
     )
 }

@@ -22,7 +22,10 @@ pub(crate) fn apply(change: &mut Change<'_>, ResetTime { epoch, back_ms }: Reset
         return Outcome::Nil;
     }
     let shift = Shift { from: change.stamp, back_ms };
-    shift.keys(change);
+    // The times in a standby's keys are those of its source.
+    if !change.queues.keeps_expired_keys(change.version.0) {
+        shift.keys(change);
+    }
     shift.time(&mut change.queues.leases_held_until);
     shift.time(&mut change.bounds.held_until);
     shift.time(&mut change.bounds.disk_held_until);

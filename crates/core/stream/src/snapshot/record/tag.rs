@@ -69,3 +69,8 @@ pub const TERMS: u8 = 62;
 pub const IDENTITY: u8 = 63;
 pub const SCRIPT_TIME: u8 = 64;
 pub const PUBLISHED: u8 = 65;
+// The tags from here on need `versions::POINTS`.
+pub const HOLDS_POINT: u8 = 66;
+pub const STAGED_POINT: u8 = 67;
+pub const STAGED_REMOVAL: u8 = 68;
+pub const STAGED_EDITS: u8 = 69;

@@ -6,13 +6,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
-use rivermark_commands::command::Acknowledgement;
+use rivermark_commands::command::{Acknowledgement, Settings};
 use rivermark_commands::{Command, NoBlobs, Outcome};
+use rivermark_protocol::Parsed;
 use rivermark_types::{EntryId, GroupName, UnixMillis, versions};
 
+use crate::fresh::AllFresh;
 use crate::queues::dead_letters::redrive;
 use crate::queues::shards::{Shards, ids};
-use crate::text::{command, key};
+use crate::standby_copy::StandbyCopy;
+use crate::text::{command, key, parse};
 
 const CASES: u64 = 160;
 const BATCHES: u64 = 80;
@@ -140,6 +143,22 @@ impl Case {
         }
     }
 
+    /// A standby must answer like the source, down to each job's timer.
+    fn check_copy(&mut self, copy: &mut StandbyCopy) {
+        let (source, now) = (&self.shards.both[0].fresh, self.shards.now);
+        copy.follow(source, now);
+        for text in [
+            "XINFO STREAM j FULL COUNT 0",
+            "XINFO EXPORT j JOBS g -",
+            "XINFO EXPORT j JOBS h -",
+            "XINFO EXPORT j DELAYED -",
+        ] {
+            let Parsed::Query(query) = parse(text) else { panic!("{text} is no query") };
+            let at = UnixMillis::new(now);
+            assert_eq!(copy.machine.query(at, &query), source.query(at, &query), "{text}");
+        }
+    }
+
     /// Returns the totals of what became of entries, to show that the cases do something.
     fn check(&mut self) -> [u64; 4] {
         let stream = key("j");
@@ -206,7 +225,18 @@ fn every_entry_and_letter_is_accounted_for() {
             is_lossless,
             selects,
         };
-        let run = || (0..BATCHES).map(|_| (case.step(), case.check()).1).last().unwrap_or_default();
+        let mut copy = StandbyCopy::new(Settings::default());
+        let run = || {
+            let mut counts = [0; 4];
+            for batch in 0..BATCHES {
+                case.step();
+                counts = case.check();
+                if batch % 4 == 0 {
+                    case.check_copy(&mut copy);
+                }
+            }
+            counts
+        };
         let counts =
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| panic!("QUEUE_SEED={seed} fails"));
         for (total, count) in totals.iter_mut().zip(counts) {

@@ -5,14 +5,18 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
+use rivermark_commands::command::Settings;
 use rivermark_commands::value::ValueOutcome;
 use rivermark_commands::{NoBlobs, Outcome, Rejection};
+use rivermark_protocol::Parsed;
 use rivermark_stream::erasure;
-use rivermark_types::versions;
+use rivermark_types::{UnixMillis, versions};
 
+use crate::fresh::AllFresh;
 use crate::queues::dead_letters::{TARGETS, values};
 use crate::queues::shards::Shards;
-use crate::text::{command, key};
+use crate::standby_copy::StandbyCopy;
+use crate::text::{command, key, parse};
 
 fn with_values() -> Shards {
     let mut shards = Shards::new();
@@ -104,8 +108,9 @@ fn commands_of_queues_refuse_a_value() {
 
 /// `Shards` compares a replica with one that restarts from a snapshot after each command.
 #[test]
-fn collections_grow_and_shrink_past_their_packed_size_alike_on_all_replicas() {
+fn collections_grow_and_shrink_past_their_packed_size_alike_on_all_replicas_and_on_a_standby() {
     let mut shards = with_values();
+    let mut copies = [(); 2].map(|()| StandbyCopy::new(Settings::default()));
     let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     for round in 0..400 {
         let low = random.next_u32() % 90;
@@ -124,6 +129,14 @@ fn collections_grow_and_shrink_past_their_packed_size_alike_on_all_replicas() {
         };
         for (arguments, name) in lines {
             assert!(!matches!(shards.run(&format!("{name}{arguments}")), Outcome::Rejected(_)), "{name}");
+        }
+        for (copy, shard) in copies.iter_mut().zip(&shards.both).filter(|_| round % 3 == 0) {
+            copy.follow(&shard.fresh, shards.now);
+            for text in ["LRANGE l 0 -1", "ZRANGE z 0 -1 WITHSCORES", "HLEN h", "SCARD s", "HGET h f50"] {
+                let Parsed::Query(query) = parse(text) else { panic!("{text} is no query") };
+                let at = UnixMillis::new(shards.now);
+                assert_eq!(copy.machine.query(at, &query), shard.fresh.query(at, &query), "{text}");
+            }
         }
     }
 }

@@ -1,9 +1,10 @@
-//! Keeps a leader from proposing for a moment, so that a backup can read all shards at one instant.
+//! Keeps a leader from proposing for a moment, so that a backup or a standby can read all shards at one instant.
 //!
 //! Parts wait in the queue meanwhile, in their order. Nothing relies on the pause having held: [`Replica::is_unchanged_since`]
 //! finds out.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -18,6 +19,24 @@ pub struct WritePause {
 /// How many log entries a replica had applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppliedCount(pub(crate) u64);
+
+impl WritePause {
+    /// Whether nothing has been proposed since the pause began.
+    pub fn holds(&self) -> bool {
+        Instant::now() < self.until
+    }
+
+    /// Lets it end this long from now, unless it has ended.
+    pub fn extend(&mut self, limit: Duration) {
+        let pauses = &mut self.queue.state.lock().pauses;
+        if self.holds()
+            && let Some(own) = pauses.iter_mut().find(|until| **until == self.until)
+        {
+            self.until = Instant::now() + limit;
+            *own = self.until;
+        }
+    }
+}
 
 impl Drop for WritePause {
     fn drop(&mut self) {

@@ -1,0 +1,70 @@
+//! The fingerprints by which a source finds out how a standby's keys differ from its own.
+
+use rivermark_commands::codec::WireValue;
+use rivermark_commands::point::KeySummary;
+use rivermark_commands::{BlobResult, Blobs};
+use rivermark_types::{EntryId, StreamKey};
+
+use super::edit::Edit;
+use super::state::stream_edits;
+use crate::digest::Digest;
+use crate::keyspace::identity_of;
+use crate::keyspace::object::ObjectRef;
+use crate::stream::Stream;
+use crate::stream::row::Row;
+use crate::value::edit::ValueEdit;
+
+/// About as many spans as this make up a long stream. One that differs is sent whole.
+const SPANS_MAX: usize = 4096;
+
+pub(super) fn summarize(key: &StreamKey, object: ObjectRef<'_>, blobs: &dyn Blobs) -> BlobResult<KeySummary> {
+    let stream = object.stream();
+    Ok(KeySummary {
+        key: key.clone(),
+        uid: stream.map(|stream| identity_of(key, stream).uid),
+        state: state_fingerprint(key, object),
+        spans: stream.map_or(Ok(Vec::new()), |stream| spans(stream, blobs))?,
+    })
+}
+
+/// A hash of the edits that create the key, without a stream's blocks.
+pub(super) fn state_fingerprint(key: &StreamKey, object: ObjectRef<'_>) -> u64 {
+    let mut digest = Digest::default();
+    let mut encoded = Vec::new();
+    let mut hash = |edit: Edit| {
+        encoded.clear();
+        edit.encode(&mut encoded);
+        digest.update(&encoded);
+    };
+    match object {
+        ObjectRef::Stream(stream) => stream_edits(key, None, stream, &mut hash),
+        ObjectRef::Value(value) => {
+            hash(Edit::NewValue(value.value_type()));
+            hash(Edit::Deadline(value.deadline()));
+            for member in value.members_from(0) {
+                hash(Edit::Value(ValueEdit::append(member)));
+            }
+            value.dead_letter_edits_since(None, &mut |edit| hash(Edit::Value(edit)));
+        }
+    }
+    digest.value()
+}
+
+fn spans(stream: &Stream, blobs: &dyn Blobs) -> BlobResult<Vec<(EntryId, u64)>> {
+    let blocks = stream.entries.block_count();
+    let blocks_per_span = blocks.div_ceil(SPANS_MAX);
+    let mut spans: Vec<(EntryId, Digest)> = Vec::new();
+    for (number, row) in stream.entries.all_rows(blobs).enumerate() {
+        let row = row?;
+        // Trimming changes the first block, and adding the last one.
+        if number.is_multiple_of(blocks_per_span) || number == 1 || number == blocks - 1 {
+            spans.push((row.first, Digest::default()));
+        }
+        add_to_span(&mut spans.last_mut().expect("the first block begins one").1, &row);
+    }
+    Ok(spans.into_iter().map(|(first, digest)| (first, digest.value())).collect())
+}
+
+pub(super) fn add_to_span(span: &mut Digest, row: &Row) {
+    span.update(&row.block.reference().fingerprint.to_le_bytes());
+}

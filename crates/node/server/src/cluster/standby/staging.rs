@@ -1,0 +1,91 @@
+//! Passes a follower's edits to the standby's shards.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use rivermark_cluster::Topology;
+use rivermark_commands::command::{Fragment, StageMode, StandbyCommand};
+use rivermark_commands::point::Setback;
+use rivermark_commands::{Outcome, Rejection};
+use rivermark_protocol::ReplyError;
+use rivermark_raft::mutants::{self, Mutant};
+use rivermark_standby::messages::{StageRequest, StagedChange};
+use rivermark_types::{ShardId, StreamKey};
+
+use super::failure::Failure;
+use crate::cluster::shards::Shards;
+
+/// Returns the shards that have staged something.
+pub(super) async fn stage(
+    shards: &Shards,
+    StageRequest { epoch, point, change }: StageRequest,
+) -> Result<Vec<ShardId>, Failure> {
+    match change {
+        StagedChange::Hidden(fragments) if !mutants::is_on(Mutant::ShowBeforeCommit) => {
+            stage_fragments(shards, epoch, point, StageMode::Hidden, fragments).await
+        }
+        StagedChange::Hidden(fragments) | StagedChange::Direct(fragments) => {
+            stage_fragments(shards, epoch, point, StageMode::Direct, fragments).await
+        }
+        StagedChange::Copy(from, to) => {
+            let topology = shards.topology();
+            let shard = owner(&topology, &to)?;
+            if owner(&topology, &from)? != shard {
+                return Ok(Vec::new());
+            }
+            propose(shards, &topology, shard, StandbyCommand::StageCopy { epoch, point, from, to })
+                .await
+                .map(|shard| vec![shard])
+        }
+    }
+}
+
+pub(super) async fn stage_fragments(
+    shards: &Shards,
+    epoch: u64,
+    point: u64,
+    mode: StageMode,
+    fragments: Vec<Fragment>,
+) -> Result<Vec<ShardId>, Failure> {
+    let topology = shards.topology();
+    let mut by_shard: BTreeMap<ShardId, Vec<Fragment>> = BTreeMap::new();
+    for fragment in fragments {
+        by_shard.entry(owner(&topology, &fragment.key)?).or_default().push(fragment);
+    }
+    let stage = |(shard, fragments)| {
+        propose(shards, &topology, shard, StandbyCommand::Stage { epoch, point, mode, fragments })
+    };
+    try_join_all(by_shard.into_iter().map(stage)).await
+}
+
+/// The point must be committed.
+pub(super) async fn swap(shards: &Shards, point: u64, staged: Vec<ShardId>) -> Result<(), Failure> {
+    let topology = shards.topology();
+    // A shard is removed only once it has nothing staged.
+    let existing = staged.into_iter().filter(|shard| topology.shard(*shard).is_some());
+    try_join_all(existing.map(|shard| propose(shards, &topology, shard, StandbyCommand::Swap { point })))
+        .await
+        .map(drop)
+}
+
+fn owner(topology: &Topology, key: &StreamKey) -> Result<ShardId, ReplyError> {
+    topology.shard_of(key.slot()).ok_or(ReplyError::ClusterDown)
+}
+
+async fn propose(
+    shards: &Shards,
+    topology: &Topology,
+    shard: ShardId,
+    command: StandbyCommand,
+) -> Result<ShardId, Failure> {
+    let Outcome::Rejected(rejection) = shards.propose_to(topology, shard, &command.into()).await? else {
+        return Ok(shard);
+    };
+    Err(match rejection {
+        Rejection::OutOfMemory | Rejection::MemoryShort | Rejection::DiskShort => Setback::Full.into(),
+        Rejection::Resharded | Rejection::Fenced | Rejection::ForeignSlot => Setback::Migrating.into(),
+        Rejection::Reserved(_) => Setback::KeyInTransit.into(),
+        Rejection::PayloadInvalid => Setback::Mismatch.into(),
+        other => ReplyError::from(&other).into(),
+    })
+}

@@ -1,0 +1,171 @@
+//! Decides when to take a point, commits it, and compares the copy with the source from time to time.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use rivermark_commands::point::{Selection, Setback};
+use rivermark_types::limits::POINT_IDLE_MS_MAX;
+use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::messages::{CommitRequest, Point, PointRequest};
+use crate::sites::{CopyState, Failure, Registration, Site, Sites, call};
+use crate::transfer::Transfer;
+
+const POINT_INTERVAL: Duration = Duration::from_millis(200);
+/// The time between points is at least this many times as long as the source's writes have waited for the last one.
+const INTERVAL_IN_PAUSES: u32 = 25;
+const POINT_INTERVAL_MAX: Duration = Duration::from_secs(2);
+const KEEP_INTERVAL: Duration = Duration::from_millis(POINT_IDLE_MS_MAX / 4);
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The same for all followers of one standby.
+    pub reader: u64,
+    pub selection: Selection,
+    /// When the first regular comparison begins, and how long after the end of one the next does.
+    pub first_check_after: Duration,
+    pub check_interval: Duration,
+}
+
+/// A point that was committed.
+#[derive(Clone, Debug)]
+pub struct Copied {
+    pub time: UnixMillis,
+    /// A key that should have been equal to the source's, and was not. The next point repairs all such keys.
+    pub differing: Option<StreamKey>,
+    /// Whether a regular comparison has just ended, and found every key equal.
+    pub is_verified: bool,
+}
+
+pub struct Follower {
+    options: Options,
+    /// What the standby has, as of this registration.
+    known: Option<(Registration, CopyState)>,
+    /// Set while something may be staged, or on its way, that will never be committed.
+    needs_new_id: bool,
+    /// Set if the copy may not equal its point.
+    must_compare: bool,
+    failures: u32,
+    next_point_at: Instant,
+    check_at: Instant,
+    /// Where the regular comparison goes on.
+    check_from: KeyPosition,
+    source_bytes: u64,
+}
+
+impl Follower {
+    pub fn new(options: Options) -> Self {
+        let now = Instant::now();
+        Self {
+            known: None,
+            needs_new_id: false,
+            must_compare: false,
+            failures: 0,
+            next_point_at: now,
+            check_at: now + options.first_check_after,
+            check_from: KeyPosition::START,
+            source_bytes: 0,
+            options,
+        }
+    }
+
+    /// The size of the source's data at the last point that was taken.
+    pub fn source_bytes(&self) -> u64 {
+        self.source_bytes
+    }
+
+    /// Waits until the next point is due, and makes it the standby's copy. It may be called again after any failure.
+    ///
+    /// # Errors
+    /// No point is known to be committed. The standby's last one is intact.
+    pub async fn step<S: Sites>(&mut self, sites: &S) -> Result<Copied, Failure<S::Error>> {
+        // Before the wait, so that a migration or the old copy need not wait for what was staged in vain.
+        let (registration, state) = self.register(sites).await.map_err(Failure::Site)?;
+        sleep_until(self.next_point_at).await;
+        let began = Instant::now();
+        let result = self.copy_point(sites, registration, state).await;
+        self.failures = if result.is_ok() { 0 } else { self.failures.saturating_add(1) };
+        self.must_compare |= matches!(result, Err(Failure::Setback(Setback::Mismatch)));
+        if result.is_err() {
+            self.next_point_at =
+                began + (POINT_INTERVAL * self.failures.min(u8::MAX.into())).min(POINT_INTERVAL_MAX);
+        }
+        result
+    }
+
+    async fn register<S: Sites>(&mut self, sites: &S) -> Result<(Registration, CopyState), S::Error> {
+        let registration = sites.register(std::mem::take(&mut self.needs_new_id)).await?;
+        let known = match self.known.take() {
+            Some(known) if known.0 == registration => known,
+            _ => (registration, sites.copy_state().await?),
+        };
+        Ok(*self.known.insert(known))
+    }
+
+    async fn copy_point<S: Sites>(
+        &mut self,
+        sites: &S,
+        registration: Registration,
+        state: CopyState,
+    ) -> Result<Copied, Failure<S::Error>> {
+        let selection = self.options.selection.clone();
+        let base = if self.must_compare { 0 } else { state.point };
+        let request = PointRequest {
+            reader: self.options.reader,
+            base,
+            selection: selection.clone(),
+            failures: self.failures,
+            keep: None,
+        };
+        let asked_at = Instant::now();
+        let point: Point = call(sites, (Site::Source, "POINT"), &request, &selection.patterns).await?;
+        let interval = Duration::from_micros(point.paused_us) * INTERVAL_IN_PAUSES;
+        self.next_point_at = asked_at + interval.clamp(POINT_INTERVAL, POINT_INTERVAL_MAX);
+        self.source_bytes = point.stored_bytes;
+        sites.verify_source(&point.cluster_id).await.map_err(Failure::Site)?;
+
+        let transfer = Transfer::new(sites, &selection, &point, registration.epoch, !state.is_complete);
+        let staged = tokio::select! {
+            staged = transfer.run(base) => staged,
+            never = keep(sites, PointRequest { keep: Some(point.id), ..request }) => match never {},
+        };
+        self.needs_new_id = staged.is_ok() || transfer.has_written.get();
+        staged?;
+        let commit = CommitRequest {
+            follower: registration.follower,
+            point: point.id,
+            time: point.time,
+            lag_ms: asked_at.elapsed().as_millis() as u64,
+            completion: point.completion.clone(),
+            staged: transfer.staged.take().into_iter().collect(),
+        };
+        call::<S, bool>(sites, (Site::Standby, "COMMIT"), &commit, &[]).await?;
+        (self.needs_new_id, self.must_compare) = (false, false);
+        self.known = Some((registration, CopyState { point: point.id, is_complete: true }));
+
+        let mut copied = Copied { time: point.time, differing: None, is_verified: false };
+        // After a failure, the next point compares the same keys.
+        if Instant::now() >= self.check_at
+            && let Ok((differing, next)) = transfer.check(self.check_from).await
+        {
+            copied.is_verified = differing.is_none() && next.is_none();
+            self.must_compare = differing.is_some();
+            self.check_from = next.filter(|_| differing.is_none()).unwrap_or(KeyPosition::START);
+            if self.check_from == KeyPosition::START {
+                self.check_at = Instant::now() + self.options.check_interval;
+            }
+            copied.differing = differing;
+        }
+        Ok(copied)
+    }
+}
+
+/// While one shard takes long to copy, the others must not give up the point.
+async fn keep<S: Sites>(sites: &S, request: PointRequest) -> Infallible {
+    loop {
+        sleep(KEEP_INTERVAL).await;
+        // The transfer meets the same fault, if it matters.
+        let _ = call::<S, Point>(sites, (Site::Source, "POINT"), &request, &request.selection.patterns).await;
+    }
+}

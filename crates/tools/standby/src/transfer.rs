@@ -1,0 +1,204 @@
+//! Carries the edits that lead to one point from the source to the standby.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use rivermark_commands::command::Fragment;
+use rivermark_commands::point::{
+    BaseState, KeyRange, KeySummary, Page, ReadRequest, ReadTask, Selection, Setback,
+};
+use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey, StreamUid};
+
+use crate::messages::{Point, PointShard, StageRequest, StagedChange};
+use crate::sites::{Failure, Site, Sites, call};
+
+/// Each has a page in flight.
+const READINGS_AT_ONCE: usize = 4;
+const LISTED_KEYS_MAX: u32 = 16_384;
+/// The regular comparison runs between two points, so it takes smaller steps.
+const CHECKED_KEYS_MAX: u32 = 2048;
+
+pub(crate) struct Transfer<'a, S> {
+    sites: &'a S,
+    selection: &'a Selection,
+    point: &'a Point,
+    epoch: u64,
+    /// Whether the copy is incomplete, so that edits take effect at once.
+    is_direct: bool,
+    /// Set before anything is sent to be staged.
+    pub has_written: Cell<bool>,
+    /// The standby's shards that have staged something.
+    pub staged: RefCell<BTreeSet<ShardId>>,
+    departed: RefCell<BTreeMap<StreamUid, StreamKey>>,
+    /// Each with its shard at the source.
+    arrived: RefCell<Vec<(ShardId, StreamKey, StreamUid)>>,
+}
+
+type Done<S, T = ()> = Result<T, Failure<<S as Sites>::Error>>;
+
+impl<'a, S: Sites> Transfer<'a, S> {
+    pub fn new(
+        sites: &'a S,
+        selection: &'a Selection,
+        point: &'a Point,
+        epoch: u64,
+        is_direct: bool,
+    ) -> Self {
+        let (has_written, staged, departed, arrived) = Default::default();
+        Self { sites, selection, point, epoch, is_direct, has_written, staged, departed, arrived }
+    }
+
+    /// Stages all edits. The standby has the point `base`, as far as the source's shards know it.
+    pub async fn run(&self, base: u64) -> Done<S> {
+        let shards = stream::iter(&self.point.shards).map(Ok);
+        shards.try_for_each_concurrent(READINGS_AT_ONCE, |shard| self.copy_shard(shard, base)).await?;
+        let arrived = stream::iter(self.arrived.take()).map(Ok);
+        arrived
+            .try_for_each_concurrent(READINGS_AT_ONCE, |(shard, key, uid)| self.copy_arrival(shard, key, uid))
+            .await
+    }
+
+    /// Compares some keys of a standby that has this point. Returns one that differs, and where the keys go on.
+    pub async fn check(&self, from: KeyPosition) -> Done<S, (Option<StreamKey>, Option<KeyPosition>)> {
+        let ranges = self
+            .point
+            .shards
+            .iter()
+            .flat_map(|it| it.slots.iter().map(|slots| (it.shard, positions_of(*slots))));
+        let Some((shard, (_, last))) =
+            ranges.into_iter().find(|(_, (first, last))| (*first..=*last).contains(&from))
+        else {
+            return Ok((None, None));
+        };
+        let (task, compared) = self.comparison(from, last, CHECKED_KEYS_MAX, false).await?;
+        let page = self.page(Site::Source, &mut self.request(Some(shard), task)).await?;
+        Ok((page.fragments.into_iter().next().map(|fragment| fragment.key), compared.next()))
+    }
+
+    async fn copy_shard(&self, PointShard { shard, slots, base: state }: &PointShard, base: u64) -> Done<S> {
+        match state {
+            BaseState::Unchanged => {}
+            BaseState::Changed => self.copy(*shard, ReadTask::Changes { base, point: self.point.id }).await?,
+            BaseState::Missing => {
+                for (first, last) in slots.iter().copied().map(positions_of) {
+                    let mut next = Some(first);
+                    while let Some(from) = next.filter(|from| *from <= last) {
+                        let (task, compared) =
+                            self.comparison(from, last, LISTED_KEYS_MAX, !self.is_direct).await?;
+                        self.copy(*shard, task).await?;
+                        next = compared.next();
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the standby's first keys in a range. Returns the task that compares them, and the last position that it covers.
+    async fn comparison(
+        &self,
+        first: KeyPosition,
+        last: KeyPosition,
+        count_max: u32,
+        defers_arrivals: bool,
+    ) -> Done<S, (ReadTask, KeyPosition)> {
+        let Page { listed, listed_up_to, .. } = self.list(KeyRange::Between(first, last), count_max).await?;
+        let last = listed_up_to.unwrap_or(last);
+        Ok((
+            ReadTask::Compare {
+                point: self.point.id,
+                keys: KeyRange::Between(first, last),
+                listed,
+                defers_arrivals,
+            },
+            last,
+        ))
+    }
+
+    async fn list(&self, keys: KeyRange, count_max: u32) -> Done<S, Page> {
+        self.page(Site::Standby, &mut self.request(None, ReadTask::List { keys, count_max })).await
+    }
+
+    /// A stream that the standby has under another name is copied there, and the source sends only what differs from that.
+    async fn copy_arrival(&self, shard: ShardId, key: StreamKey, uid: StreamUid) -> Done<S> {
+        let former = self.departed.borrow().get(&uid).cloned();
+        let listed = self.list(KeyRange::One(former.clone().unwrap_or_else(|| key.clone())), 1).await?.listed;
+        if let Some(former) = former
+            && !self.stage(StagedChange::Copy(former.clone(), key.clone())).await?
+        {
+            let mut request = self.request(None, ReadTask::Export(former));
+            while request.page == 0 || request.shard.is_some() {
+                let fragments = self.page(Site::Standby, &mut request).await?.fragments;
+                self.stage_fragments(
+                    fragments.into_iter().map(|it| Fragment { key: key.clone(), ..it }).collect(),
+                )
+                .await?;
+            }
+        }
+        let listed = listed.into_iter().map(|summary| KeySummary { key: key.clone(), ..summary }).collect();
+        let keys = KeyRange::One(key);
+        self.copy(shard, ReadTask::Compare { point: self.point.id, keys, listed, defers_arrivals: false })
+            .await
+    }
+
+    async fn copy(&self, shard: ShardId, task: ReadTask) -> Done<S> {
+        let mut request = self.request(Some(shard), task);
+        while request.shard.is_some() {
+            let Page { fragments, departed, arrived, .. } = self.page(Site::Source, &mut request).await?;
+            self.departed.borrow_mut().extend(departed.into_iter().map(|(key, uid)| (uid, key.detached())));
+            self.arrived
+                .borrow_mut()
+                .extend(arrived.into_iter().map(|(key, uid)| (shard, key.detached(), uid)));
+            self.stage_fragments(fragments).await?;
+        }
+        Ok(())
+    }
+
+    fn request(&self, shard: Option<ShardId>, task: ReadTask) -> ReadRequest {
+        ReadRequest {
+            reading: rand::random(),
+            page: 0,
+            shard,
+            selection: self.selection.clone(),
+            task: Some(task),
+        }
+    }
+
+    /// Changes the request into that for the next page. After the last page, it has no shard.
+    async fn page(&self, site: Site, request: &mut ReadRequest) -> Done<S, Page> {
+        let page: Page = loop {
+            match call(self.sites, (site, "READ"), request, &self.selection.patterns).await {
+                Err(Failure::Setback(Setback::Pending)) => {}
+                result => break result?,
+            }
+        };
+        (request.page, request.shard, request.task) = (request.page + 1, page.next, None);
+        Ok(page)
+    }
+
+    async fn stage_fragments(&self, fragments: Vec<Fragment>) -> Done<S> {
+        if !fragments.is_empty() {
+            self.stage(if self.is_direct {
+                StagedChange::Direct(fragments)
+            } else {
+                StagedChange::Hidden(fragments)
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether any shard has staged something.
+    async fn stage(&self, change: StagedChange) -> Done<S, bool> {
+        self.has_written.set(true);
+        let request = StageRequest { epoch: self.epoch, point: self.point.id, change };
+        let shards: Vec<ShardId> = call(self.sites, (Site::Standby, "STAGE"), &request, &[]).await?;
+        self.staged.borrow_mut().extend(&shards);
+        Ok(!shards.is_empty())
+    }
+}
+
+fn positions_of((first, last): (Slot, Slot)) -> (KeyPosition, KeyPosition) {
+    (KeyPosition::of_slot(first), KeyPosition::last_of_slot(last))
+}
