@@ -4,6 +4,7 @@
 
 mod explicit;
 mod older;
+mod standby;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -7,7 +7,6 @@ mod deployment;
 mod files;
 mod following;
 mod link;
-mod lockstep;
 mod losses;
 mod migration;
 mod program;

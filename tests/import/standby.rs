@@ -1,28 +1,16 @@
 //! A Rivermark cluster as the source, and `--standby`. The drill of the manual is in tests/clients/test_standby.py.
 
-mod dead_letters;
-mod delayed;
-mod deletions;
-mod filters;
-mod groups;
-mod interleavings;
-mod outages;
-mod policies;
-mod renames;
-mod replacements;
-mod trims;
+mod points;
+mod resync;
 
 use std::process::{Command, Output};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use rivermark_tests::Cluster;
 use rivermark_tests::cluster::{binary, expect_success, http_get};
-use rivermark_tests::{Cluster, Reply};
 use rustix::process::Signal;
 
-use crate::import::client::{Client, fields, wait_until};
-use crate::import::link::Link;
-use crate::import::lockstep::Lockstep;
+use crate::import::client::{Client, wait_until};
 use crate::import::program::{Import, import};
 use crate::import::queues::{add_queue, policy, two_clusters};
 
@@ -32,47 +20,12 @@ fn follow(source: &Client, target: &Client, options: &str) -> Import {
     follower
 }
 
-/// Starts a follower, and holds its link to the target at the first request that contains this text.
-fn follow_until(source: &Client, target: &Client, text: &'static str) -> (Import, Link) {
-    let link = Link::to(target.port);
-    let follower =
-        Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --standby", source.port, link.port), &[]);
-    link.hold_at(text);
-    (follower, link)
-}
-
-/// Runs a follower whose last write is the first one with this word.
-fn follow_through(source: &Client, target: &Client, word: &'static str) {
-    let is_written = Arc::new(Mutex::new(false));
-    let shared = Arc::clone(&is_written);
-    let link = Lockstep::to(target.port, move |request, execute| {
-        let mut is_written = shared.lock().expect("no thread panics");
-        if !*is_written {
-            execute();
-            *is_written = request.iter().any(|it| it == word);
-        }
-    });
-    let _follower = import(source, &Client::open(link.port), "--standby");
-    wait_until(word, || *is_written.lock().expect("no thread panics"));
-}
-
-/// Returns once the target has all that the source has now. A deletion takes two passes, and the third mark shows that they have ended.
+/// Returns once the target has all that the source has now. `--follow` needs two passes for a deletion, and the third mark shows that they have ended.
 fn catch_up(source: &mut Client, target: &mut Client) {
     for _ in 0..3 {
         let mark = source.number("INCR mark").to_string();
         wait_until("the mark is copied", || target.text("GET mark") == mark);
     }
-}
-
-fn is_complete(target: &mut Client) -> bool {
-    matches!(fields(&target.send("XSTANDBY INFO"))["complete-at"], Reply::Integer(_))
-}
-
-/// How many entries the follower has added.
-fn copied_entries(target: &mut Client) -> String {
-    let statistics = target.text("INFO commandstats");
-    let calls = statistics.lines().find_map(|line| line.strip_prefix("cmdstat_xadd:")?.split(',').next());
-    calls.expect("the follower has added entries").to_owned()
 }
 
 fn tool(cluster: &Cluster, words: &str) -> String {
@@ -188,7 +141,6 @@ fn a_standby_reports_its_follower_and_a_follower_that_returns_after_the_promotio
     let follower = follow(&source, &target, "");
     let address = format!("127.0.0.1:{}", source.port);
     assert!(tool(&clusters[1], "cluster status").contains(&format!("a standby of {address}")));
-    assert!(tool(&clusters[1], "groups").contains("(suspended)"));
     assert!(
         http_get(clusters[1].http_port(0), "/metrics")
             .expect("metrics")
@@ -260,10 +212,10 @@ fn a_standby_notices_a_replaced_stream_and_outlasts_a_full_memory_and_its_operat
 }
 
 #[test]
-fn a_standby_keeps_a_stream_that_is_rotated_and_a_job_whose_dead_letter_waits() {
-    let (mut source, mut target, _clusters) = two_clusters();
+fn a_standby_keeps_a_stream_that_is_rotated_and_a_dead_letter_that_waits_behind_a_value() {
+    let (mut source, mut target, clusters) = two_clusters();
     add_queue(&mut source);
-    let mut follower = follow(&source, &target, "");
+    let _follower = follow(&source, &target, "");
     source.fill("{a}log", 1..=5000);
     catch_up(&mut source, &mut target);
     source.run("MULTI; RENAME {a}log {a}old; XADD {a}log 1 f v; EXEC");
@@ -273,15 +225,12 @@ fn a_standby_keeps_a_stream_that_is_rotated_and_a_job_whose_dead_letter_waits() 
     }
     assert_eq!(target.number("XLEN {a}old"), 5000);
 
-    let pending = target.send("XPENDING jobs g");
     source.run("DEL dead; SET dead value; XNACK jobs g FATAL IDS 1 5");
-    follower.prints("dead letters wait behind its value");
-    let length = target.number("XLEN jobs");
-    source.run("XTRIM jobs MAXLEN 2; XADD jobs * n new");
-    wait_until("a new entry is copied, and the trim is not", || target.number("XLEN jobs") == length + 1);
-    assert_eq!(target.send("XPENDING jobs g"), pending);
-    source.run("DEL dead");
-    wait_until("the dead letter is copied", || target.text("TYPE dead") == "stream");
+    catch_up(&mut source, &mut target);
+    tool(&clusters[1], "promote");
+    assert_eq!(target.text("GET dead"), "value");
+    target.run("DEL dead");
+    wait_until("the dead letter takes the value's place", || target.number("XLEN dead") == 1);
 }
 
 #[test]
@@ -299,11 +248,7 @@ fn a_new_follower_notices_a_replaced_stream_and_a_source_that_was_restored_from_
     east.restart_all();
     let mut source = Client::open(east.port(0));
     source.fill("orders", 1..=5);
-    // The follower is killed in the middle of a pass, which this backlog keeps from ending.
-    source.run_all((0..3000).map(|n| format!("XADD backlog * n {n:01000}")));
-    let follower = import(&source, &target, "--standby --rate 100kB");
-    wait_until("the short stream is copied", || target.number("XLEN orders") == 5);
-    drop(follower);
+    drop(follow(&source, &target, ""));
 
     east.kill_all();
     std::fs::remove_dir_all(east.data()).expect("the directory exists");

@@ -71,6 +71,10 @@ rivermark health --wait-seconds 60 --address 127.0.0.1:8479
 echo 'STANDBY_ARGUMENTS=127.0.0.1:6379 --to 127.0.0.1:6479' >/etc/rivermark/standby.env
 systemctl enable --now rivermark-standby
 eventually 'journalctl --unit rivermark-standby | grep -q "The copy is complete"'
+follower=$(systemctl show --value --property ExecMainPID rivermark-standby)
+dpkg --install /package.deb
+[ "$(systemctl show --value --property ExecMainPID rivermark-standby)" != "$follower" ] || fail "the upgrade left the follower running"
+eventually '[ "$(journalctl --unit rivermark-standby | grep -c "The copy is complete")" -ge 2 ]'
 rivermark promote --address 127.0.0.1:8479
 [ "$(redis-cli -e -p 6479 XLEN orders)" = 2 ]
 eventually 'systemctl --quiet is-failed rivermark-standby'

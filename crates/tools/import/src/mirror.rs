@@ -5,7 +5,6 @@
 //! A standby has no other clients, so [`Mirror::overwrite`] needs none of these checks.
 
 pub(crate) mod saving;
-mod standby;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,31 +37,31 @@ pub(crate) enum Pass {
 
 /// The state of a stream that this run writes.
 #[derive(Clone, Copy, Default)]
-struct OwnedStream {
+pub(crate) struct OwnedStream {
     /// No write of this run has gone beyond this id.
-    written: EntryId,
+    pub written: EntryId,
     /// `None` while an update is in flight, and after one that failed.
-    fingerprints: Option<Fingerprints>,
-    lacks_large_entries: bool,
+    pub fingerprints: Option<Fingerprints>,
+    pub lacks_large_entries: bool,
     /// The epoch in which the stream was last seen at the source.
-    epoch: Epoch,
-    deadline: Option<ApproxTime>,
+    pub epoch: Epoch,
+    pub deadline: Option<ApproxTime>,
     /// A fingerprint of the retention and the filters that a follower has last read at the source.
-    removing_options: Option<u64>,
+    pub removing_options: Option<u64>,
 }
 
 /// Fingerprints from the end of an update.
 #[derive(Clone, Copy)]
-struct Fingerprints {
-    source: u64,
+pub(crate) struct Fingerprints {
+    pub source: u64,
     target: u64,
     /// Only after a thorough pass.
     group_details: Option<u64>,
 }
 
 pub(crate) struct Mirror<'a> {
-    job: &'a Job<'a>,
-    owned: RefCell<BTreeMap<Key, OwnedStream>>,
+    pub job: &'a Job<'a>,
+    pub owned: RefCell<BTreeMap<Key, OwnedStream>>,
     left_alone: RefCell<BTreeMap<Key, Conflict>>,
     /// Streams for which the source has lost data that the target has.
     lost: RefCell<BTreeSet<Key>>,
@@ -107,7 +106,7 @@ impl<'a> Mirror<'a> {
         false
     }
 
-    fn update_owned<T>(&self, key: &Key, change: impl FnOnce(&mut OwnedStream) -> T) -> T {
+    pub fn update_owned<T>(&self, key: &Key, change: impl FnOnce(&mut OwnedStream) -> T) -> T {
         change(self.owned.borrow_mut().entry(key.clone()).or_default())
     }
 
@@ -182,7 +181,10 @@ impl<'a> Mirror<'a> {
         if Box::pin(suspension::prepare(&writer, &source.summary, unseen)).await? {
             target = read::stream(&job.target, key).await?;
         }
-        let fingerprints = Box::pin(self.write(&writer, &source, target, pass)).await?;
+        let copy_tables = async |before: &Summary| {
+            queues::copy(&writer, &source.summary, before, pass != Pass::Quick).await
+        };
+        let fingerprints = Box::pin(self.write(&writer, &source, target, pass, copy_tables)).await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         let Some(before) = unchanged else { return Ok(true) };
         match (before.group_details, fingerprints.group_details) {
@@ -191,7 +193,7 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    fn appender<'w>(
+    pub fn appender<'w>(
         &self,
         writer: &'w Writer<'w>,
         source: &'w Stream,
@@ -263,12 +265,13 @@ impl<'a> Mirror<'a> {
         Ok(is_new.then_some(Conflict::Unrelated))
     }
 
-    async fn write(
+    pub async fn write(
         &self,
         writer: &Writer<'_>,
         source: &Stream,
         target: Option<Stream>,
         pass: Pass,
+        copy_tables: impl AsyncFnOnce(&Summary) -> Result<()>,
     ) -> Result<Fingerprints> {
         let Writer { job, key, .. } = *writer;
         let mut target = self.write_entries(writer, source, target, pass).await?;
@@ -286,7 +289,7 @@ impl<'a> Mirror<'a> {
         writer.apply(properties).await?;
         let groups = Groups { job, key, source: &source.summary, target: &target.summary };
         let group_details = groups.copy(writer, pass != Pass::Quick).await?;
-        Box::pin(queues::copy(writer, &source.summary, &target.summary, pass != Pass::Quick)).await?;
+        Box::pin(copy_tables(&target.summary)).await?;
         // A claim can change the number of pending entries even if the summaries were equal.
         let has_group_details =
             source.summary.groups.values().any(|group| group.pending + group.consumers > 0);
@@ -368,7 +371,7 @@ impl<'a> Mirror<'a> {
         self.reread(key).await
     }
 
-    async fn reread(&self, key: &Key) -> Result<Stream> {
+    pub async fn reread(&self, key: &Key) -> Result<Stream> {
         let written = self.update_owned(key, |owned| owned.written);
         let target = read::stream(&self.job.target, key).await?;
         target.filter(|target| target.summary.last_id <= written).ok_or_else(|| concurrent_change(key))

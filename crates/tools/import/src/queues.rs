@@ -1,13 +1,8 @@
 //! Copies and compares what Redis does not have: policies, delayed entries, the jobs of groups with a policy, and dead letters.
 
-pub(crate) mod delayed;
-pub(crate) mod early_policies;
-mod filters;
 pub(crate) mod kept;
-pub(crate) mod standby;
 pub(crate) mod suspension;
-mod tables;
-pub(crate) mod transfers;
+pub(crate) mod tables;
 
 use rivermark_types::EntryId;
 use tokio::try_join;
@@ -26,8 +21,8 @@ use crate::server::Server;
 use crate::source::changes::Position;
 use crate::{plan, read};
 
-const ALL: Span = EntryId::MIN..=EntryId::MAX;
-const POLICIES_PER_TRANSACTION: usize = 100;
+pub(crate) const ALL: Span = EntryId::MIN..=EntryId::MAX;
+pub(crate) const POLICIES_PER_TRANSACTION: usize = 100;
 const UNKNOWN_DEFAULTS: &str = "the removal of policies that only the target has: to tell them from its defaults, the \
                                 target's user needs +xdefault|list";
 
@@ -45,24 +40,18 @@ pub(crate) async fn copy(
         copy_policies(writer, source, &present).await?;
         let may_differ =
             is_thorough || (wanted.delayed, wanted.next_due) != (present.delayed, present.next_due);
-        // A standby gets them from `delayed::copy`.
-        if may_differ && wanted.delayed + present.delayed > 0 && !job.arguments.standby {
+        if may_differ && wanted.delayed + present.delayed > 0 {
             let (at_source, at_target) =
                 try_join!(last_delayed(job.source.cluster(), key), last_delayed(&job.target, key))?;
             Table::Delayed.copy(writer, EntryId::MIN..=at_source.max(at_target)).await?;
         }
         let copy_tables = async |name| {
-            if job.arguments.standby {
-                standby::copy_jobs(writer, source, name).await?;
-            } else if is_thorough || source.groups.get(name) != before.groups.get(name) {
+            if is_thorough || source.groups.get(name) != before.groups.get(name) {
                 Table::Jobs(name).copy(writer, job.arguments.since..=source.last_id).await?;
             }
             Table::Origins(name).copy(writer, ALL).await
         };
         concurrently(wanted.by_owner.keys().flatten().map(copy_tables)).await?;
-    }
-    if job.arguments.standby {
-        standby::copy_jobs_without_a_policy(writer, source).await?;
     }
     if is_thorough || job.queues.is_suspended(key) {
         Table::Forged.copy(writer, job.arguments.since..=EntryId::MAX).await?;
@@ -76,7 +65,7 @@ pub(crate) async fn delayed_page(server: &Server, key: &Key, start: EntryId) -> 
 }
 
 /// Where a reader of delayed entries must stop, or a steady producer would keep it reading forever.
-async fn last_delayed(server: &Server, key: &Key) -> Result<EntryId> {
+pub(crate) async fn last_delayed(server: &Server, key: &Key) -> Result<EntryId> {
     let command = key.command("XREVRANGE").arg(&["+", "-", "COUNT", "1", "DELAYED"]).take();
     let Some(reply) = if_supported(server.query(key, command).await)? else { return Ok(EntryId::MAX) };
     let last = list(reply)?.pop().map(Entry::parse).transpose()?;
@@ -112,7 +101,7 @@ pub(crate) fn policy_command(job: &Job<'_>, key: &Key, source: &Summary, group: 
     job.queues.is_suspended(key).then(|| policy.command(key, Some(group), local_ms()))
 }
 
-async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies) -> Result<()> {
+pub(crate) async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies) -> Result<()> {
     let Writer { job, key, .. } = writer;
     let wanted = &source.policies;
     let now_ms = local_ms();

@@ -130,8 +130,13 @@ impl Server {
 
     /// Whether it has XSTANDBY and XIMPORT WRITE.
     pub fn knows_standbys(&self) -> bool {
+        self.is_at_least(versions::STANDBY)
+    }
+
+    /// Whether the cluster had this version when it was opened.
+    pub fn is_at_least(&self, version: u32) -> bool {
         self.server_info.get("rivermark_cluster_version").and_then(|it| it.parse::<u32>().ok())
-            >= Some(versions::STANDBY)
+            >= Some(version)
     }
 
     pub fn user(&self) -> &str {
@@ -212,15 +217,25 @@ impl Server {
     }
 
     pub async fn send_to(&self, node_db: &NodeDatabase, command: &Cmd) -> Result<Value> {
-        self.send_all(node_db, [command.clone()]).await?.pop().ok_or(Fault::Malformed("a reply"))
+        self.send_all(node_db, READ_CONNECTION, [command.clone()])
+            .await?
+            .pop()
+            .ok_or(Fault::Malformed("a reply"))
+    }
+
+    /// Like [`Self::send`], for a command that may take long. It uses the connection with this number, which [`Self::send`] does not.
+    pub async fn send_apart(&self, connection: u16, command: Cmd) -> Result<Value> {
+        let replies = self.send_all(&(self.seed(), 0), READ_CONNECTION + 1 + connection, [command]).await;
+        replies?.pop().ok_or(Fault::Malformed("a reply"))
     }
 
     async fn send_all(
         &self,
         node_db: &NodeDatabase,
+        pool_index: u16,
         commands: impl IntoIterator<Item = Cmd>,
     ) -> Result<Vec<Value>> {
-        let replies = self.exchange(node_db, READ_CONNECTION, &pipeline(commands)).await?;
+        let replies = self.exchange(node_db, pool_index, &pipeline(commands)).await?;
         match first_error(&replies) {
             Some(error) => Err(Fault::of_reply(&self.describe(&node_db.0), error)),
             None => Ok(replies),
@@ -230,8 +245,13 @@ impl Server {
     /// Before Redis 7, INFO takes one section.
     pub async fn info(&self, node_db: &NodeDatabase, sections: &[&str]) -> Result<Fields> {
         let mut fields = Fields::new();
-        for reply in
-            self.send_all(node_db, sections.iter().map(|section| cmd("INFO").arg(section).take())).await?
+        for reply in self
+            .send_all(
+                node_db,
+                READ_CONNECTION,
+                sections.iter().map(|section| cmd("INFO").arg(section).take()),
+            )
+            .await?
         {
             let lines = text(reply)?;
             let pairs = lines.lines().filter_map(|line| line.split_once(':'));

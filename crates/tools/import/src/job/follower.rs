@@ -28,6 +28,8 @@ pub(crate) struct RoleInfo {
     pub age_ms: Option<u64>,
     pub promoted_at: Option<u64>,
     pub cursor: Cursor,
+    /// 0 unless the copy is a point of the source.
+    pub point: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,6 +71,7 @@ impl RoleInfo {
             age_ms: info.optional("age", count)?,
             promoted_at: info.optional("promoted-at", count)?,
             cursor: Cursor::parse(&info.required("cursor", text)?).ok_or(Fault::Malformed("a cursor"))?,
+            point: info.optional("point", count)?.unwrap_or(0),
         })
     }
 }
@@ -76,12 +79,16 @@ impl RoleInfo {
 pub(crate) struct Follower {
     registration: Mutex<Registration>,
     has_written: Cell<bool>,
+    /// Unset while points are copied, because the standby then knows itself how complete it is.
+    pub reports_completeness: Cell<bool>,
     /// The time of the source up to which the copy is complete, and when that was.
     pub complete_at: Cell<Option<(u64, Instant)>>,
     /// Set by [`Self::report_incomplete`]: earlier passes no longer prove anything.
     pub has_discarded: Cell<bool>,
     /// What keeps the follower from copying. Empty if nothing does.
     pub problem: RefCell<String>,
+    /// What needs a person, although the follower goes on.
+    pub warning: RefCell<String>,
     /// They let the next follower ask whether the source still has all that this one has seen.
     stamps: RefCell<Stamps>,
     /// How often the stamps have changed.
@@ -142,6 +149,8 @@ impl Follower {
             complete_at: Cell::new(target.complete_at.zip(since).filter(|_| continues)),
             has_discarded: Cell::new(false),
             problem: RefCell::default(),
+            warning: RefCell::default(),
+            reports_completeness: Cell::new(true),
             stamps: RefCell::new(stamps),
             stamps_version: Cell::new(1),
         }
@@ -165,6 +174,15 @@ impl Follower {
             Box::pin(self.send_report(target, &mut registration)).await?;
         }
         registration.confirm(target).await
+    }
+
+    pub async fn register(&self, target: &Server, is_new: bool) -> Result<rivermark_standby::Registration> {
+        let mut registration = self.registration.lock().await;
+        if is_new {
+            registration.renew();
+        }
+        let follower = registration.confirm(target).await?;
+        Ok(rivermark_standby::Registration { follower, epoch: registration.epoch })
     }
 
     pub async fn note_outage(&self, cause: String) {
@@ -195,9 +213,13 @@ impl Follower {
         let problem: String = self.problem.borrow().chars().take(PROBLEM_CHARS_MAX).collect();
         let cursor = Cursor { stamps: self.stamps.borrow().clone(), ..Cursor::default() }.words().join(" ");
         let version = self.stamps_version.get();
-        target
-            .send(cmd("XSTANDBY").arg("REPORT").arg(id).arg(complete_at).arg(lag_ms).arg(problem).arg(cursor))
-            .await?;
+        let complete_at =
+            if self.reports_completeness.get() { complete_at.to_string() } else { "KEEP".to_owned() };
+        // Release 0.5 takes no warning, and gets none.
+        let warning: String = self.warning.borrow().chars().take(PROBLEM_CHARS_MAX).collect();
+        let mut report = cmd("XSTANDBY");
+        report.arg("REPORT").arg(id).arg(complete_at).arg(lag_ms).arg(problem).arg(cursor);
+        target.send(report.arg(Some(warning).filter(|text| !text.is_empty()))).await?;
         registration.reported_version = version;
         Ok(())
     }
@@ -206,6 +228,7 @@ impl Follower {
     pub async fn report_incomplete(&self, target: &Server) -> Result<()> {
         self.complete_at.set(None);
         self.has_discarded.set(true);
+        self.reports_completeness.set(true);
         self.report(target).await
     }
 }

@@ -73,7 +73,7 @@ impl<'a> KeptEntries<'a> {
 }
 
 /// Whether the row of a job has the group's own copy of its entry.
-pub(super) fn is_in_row(fields: &[Vec<u8>]) -> bool {
+pub(crate) fn is_in_row(fields: &[Vec<u8>]) -> bool {
     fields.get(1).and_then(|job| entry_in_job_row(job)).flatten().is_some()
 }
 

@@ -19,7 +19,7 @@ const DELAYED_PER_PAGE: [usize; 2] = [200, 8];
 const COMMANDS_PER_TRANSACTION: usize = 500;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Table<'a> {
+pub(crate) enum Table<'a> {
     Delayed,
     Forged,
     Jobs(&'a Name),
@@ -28,7 +28,7 @@ pub(super) enum Table<'a> {
 
 /// The fields of a row on both sides; none where it is missing.
 #[derive(Default)]
-pub(super) struct Row {
+pub(crate) struct Row {
     pub source: Vec<Vec<u8>>,
     pub target: Vec<Vec<u8>>,
 }

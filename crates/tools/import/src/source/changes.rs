@@ -358,6 +358,11 @@ impl ChangeTracker {
         }
     }
 
+    pub fn forget(&mut self) {
+        self.transfers.clear();
+        self.changes.forget();
+    }
+
     pub fn request(&self) -> Cmd {
         self.position.cursor.request()
     }
@@ -377,8 +382,7 @@ impl ChangeTracker {
             self.changes.forget();
         }
         if self.transfers.origins().len() >= KEYS_MAX {
-            self.transfers.clear();
-            self.changes.forget();
+            self.forget();
         }
         self.position = position;
         loss

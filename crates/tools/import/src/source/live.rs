@@ -127,6 +127,13 @@ impl Live {
         self.tracker.as_ref()?.borrow_mut().take()
     }
 
+    /// The next [`Self::take_changes`] returns `None`.
+    pub fn forget_changes(&self) {
+        if let Some(tracker) = &self.tracker {
+            tracker.borrow_mut().forget();
+        }
+    }
+
     /// What has happened between the last [`Self::take_changes`] and the current [`Self::position`]. Only for a standby's source.
     pub fn later_changes(&self) -> Ref<'_, Changes> {
         let tracker = self.tracker.as_ref().expect("the source of a standby lists its changes");

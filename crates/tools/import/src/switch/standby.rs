@@ -1,18 +1,15 @@
 //! `--standby`: follows a Rivermark cluster until the target is promoted. docs/decisions/0045-a-standby-has-one-writer.md has the reasons.
 //!
-//! Each pass takes the keys that had changed at the source by some time, and makes them equal. When it has ended, the copy is
-//! complete up to that time. What a pass leaves unfinished holds that time back.
+//! `start` decides whether the target may be overwritten, `resync` saves what only the target has, and `points` copies.
 
-mod completeness;
+mod by_key;
+mod keys;
 mod metadata;
-mod overlap;
-mod pass;
-mod past_transfers;
+mod moves;
+mod points;
 mod resync;
 mod saved_groups;
 mod start;
-mod steps;
-mod write_barrier;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -20,30 +17,27 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use rivermark_output::human;
-use tokio::time::{sleep, sleep_until, timeout};
+use rivermark_types::versions;
+use tokio::time::{sleep, timeout};
 
-use self::completeness::Completeness;
-use self::pass::Backlog;
-use self::past_transfers::Search;
 use self::start::{Facts, Start};
+use crate::discover;
 use crate::fault::{Fault, Result};
 use crate::job::Job;
 use crate::job::follower::{CopySource, Follower, RoleInfo};
-use crate::mirror::{Mirror, Pass};
+use crate::mirror::Mirror;
 use crate::model::Key;
-use crate::progress::{counted, note};
+use crate::progress::note;
 use crate::report::{Verdict, print};
 use crate::source::Live;
-use crate::source::changes::{ChangedKeys, Position};
-use crate::{discover, queues};
+use crate::source::changes::Position;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the follower looks for new nodes and shards, and for changes that an operator has made to the standby's metadata.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
-/// A stream that has waited for another one for this long is named in the standby's status.
-const POSTPONEMENT_REPORTED_AFTER: Duration = Duration::from_secs(10);
+/// Once the copy is this old, the standby's status names what the follower waits for.
+const WAIT_REPORTED_AFTER: Duration = Duration::from_secs(10);
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
@@ -81,6 +75,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     }
     let cursor = if start == Start::Continue { facts.target.cursor.clone() } else { position(live).cursor };
     let follower = job.follower.get_or_init(|| Follower::new(&facts.target, source, cursor.stamps));
+    follower.reports_completeness.set(!job.target.is_at_least(versions::POINTS));
     let standby = Standby { job, live, follower, mirror: Mirror::new(job), facts };
     let result = tokio::select! {
         result = Box::pin(standby.follow(start)) => result,
@@ -148,79 +143,43 @@ struct Standby<'a> {
 impl Standby<'_> {
     /// Returns only after a resync, or with an error.
     async fn follow(&self, start: Start) -> anyhow::Result<()> {
-        let Self { job, live, follower, .. } = *self;
+        let Self { job, follower, .. } = *self;
         job.with_retries(async || self.refresh_nodes().await).await?;
         job.with_retries(async || follower.report(&job.target).await).await?;
         note(&format!("{} is a read-only standby of {}.", job.target.address(), job.source));
         if start == Start::SaveFirst {
             Box::pin(self.save()).await?;
         }
-        let mut backlog = Backlog::default();
-        let mut completeness = Completeness::unknown();
-        let mut owes_announcement = false;
-        let mut topology_epoch = None;
-        let mut refreshed_at = Instant::now();
-        let started_at = Instant::now();
+        let mut full = None;
         loop {
-            job.with_retries(async || self.poll().await).await?;
-            let position = position(live);
-            let (keys, pass) = self.changed_keys(&mut backlog).await?;
-            owes_announcement |= pass == Pass::Quick;
-            if topology_epoch.replace(position.topology_epoch) != Some(position.topology_epoch) {
-                job.with_retries(async || metadata::copy(job, live).await).await?;
+            if !self.may_use_points(full.as_ref()).await? {
+                Box::pin(self.copy_by_key(full.as_ref())).await?;
+                if job.arguments.resync {
+                    break;
+                }
             }
-            backlog = Box::pin(self.pass(keys, pass, backlog)).await?;
-            follower.note_seen(live.stamps());
-            if !job.queues.skipping_jobs.take().is_empty() {
-                // Those jobs can be newer than the cursors that this pass has copied.
-                backlog.unfinished = None;
+            full = Box::pin(self.copy_points()).await?;
+            if full.is_none() {
+                break;
             }
-            if follower.has_discarded.take() || backlog.unfinished.is_none() {
-                completeness = Completeness::unknown();
-            }
-            let failures = &mut backlog.failures;
-            failures.extend(queues::waiting_dead_letters(job, &position));
-            if let Some((key, reason)) = failures.first() {
-                let problem =
-                    format!("cannot copy {}, such as {key}: {reason}", counted(failures.len() as u64, "key"));
-                ensure!(!job.arguments.resync, problem);
-                self.report_problem(&problem);
-                sleep(PAUSE_AFTER_FAILURE).await;
-                continue;
-            }
-            let age = follower.complete_at.get().map_or(started_at, |(_, at)| at).elapsed();
-            let overdue = backlog.postponed.pop_first().filter(|_| age > POSTPONEMENT_REPORTED_AFTER);
-            if let Some((key, reason)) = overdue.as_ref() {
-                self.report_problem(&format!("cannot finish copying {key}: {reason}"));
-            }
-            let time = (position.asked_at, position.time_ms);
-            let Some((asked_at, complete_at)) =
-                backlog.unfinished.take().and_then(|it| completeness.end_pass(time, it))
-            else {
-                sleep_until((position.asked_at + POLL_INTERVAL).into()).await;
-                continue;
-            };
-            follower.complete_at.set(Some((complete_at, asked_at)));
-            if overdue.is_none() {
-                owes_announcement |= !follower.problem.take().is_empty();
-            }
-            if std::mem::take(&mut owes_announcement) {
-                job.with_retries(async || follower.report(&job.target).await).await?;
-                print(&format!("The copy is complete up to {} UTC.", human::utc(complete_at)));
-            }
-            if job.arguments.resync {
-                print(
-                    "To keep it up to date, start the follower: the same command without --resync, --replace and --save.",
-                );
-                return Ok(());
-            }
-            if refreshed_at.elapsed() >= REFRESH_INTERVAL {
-                job.with_retries(async || self.refresh_nodes().await).await?;
-                refreshed_at = Instant::now();
-                topology_epoch = None;
-            }
-            sleep_until((position.asked_at + POLL_INTERVAL).into()).await;
         }
+        print(
+            "To keep it up to date, start the follower: the same command without --resync, --replace and --save.",
+        );
+        if !job.saved.describe().is_empty() {
+            print(
+                "Add back only the streams that producers write to. Workers make the results and the dead letters again, so adding \
+                 those would double them.",
+            );
+        }
+        Ok(())
+    }
+
+    /// Also tells the standby, so that it is ready for `promote` when the line appears.
+    async fn announce(&self, complete_at: u64) -> anyhow::Result<()> {
+        self.job.with_retries(async || self.follower.report(&self.job.target).await).await?;
+        print(&format!("The copy is complete up to {} UTC.", human::utc(complete_at)));
+        Ok(())
     }
 
     fn report_problem(&self, problem: &str) {
@@ -232,24 +191,6 @@ impl Standby<'_> {
     async fn poll(&self) -> Result<()> {
         self.live.poll().await?;
         self.job.ensure_standby_may_follow()
-    }
-
-    /// If the source does not know which keys have changed, these are all keys of both sides, and a quick pass skips many of them.
-    /// The backlog then gets a new search, because the transfers are unknown too.
-    async fn changed_keys(&self, backlog: &mut Backlog) -> anyhow::Result<(ChangedKeys, Pass)> {
-        let job = self.job;
-        if let Some(mut keys) = self.live.take_changes() {
-            keys.all.retain(|key| job.arguments.selects(&key.name.0));
-            return Ok((keys, Pass::Thorough));
-        }
-        let mut keys = job.with_retries(async || discover::keys(job, self.live).await).await?;
-        let mut copied = job.with_retries(async || discover::keys_of_target(job, None).await).await?;
-        let is_first_copy = copied.is_empty() && self.follower.complete_at.get().is_none();
-        // A resync has saved all that it may remove.
-        backlog.search = Some(Search::new(!is_first_copy && !job.arguments.resync));
-        keys.append(&mut copied);
-        job.progress.begin_keys("Looking up", keys.len(), "key");
-        Ok((ChangedKeys { all: keys, created: BTreeSet::new() }, Pass::Quick))
     }
 
     async fn refresh_nodes(&self) -> Result<()> {

@@ -81,7 +81,7 @@ pub(super) fn ensure_fits(key: &Key, kind: Kind, bytes: usize) -> Result<()> {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Contents {
+pub(crate) struct Contents {
     pub kind: Kind,
     pub deadline: Option<ApproxTime>,
     pub bytes: usize,
@@ -148,7 +148,7 @@ impl Contents {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Found {
+pub(crate) enum Found {
     Nothing,
     /// A stream, or a type that Rivermark lacks.
     OtherType,

@@ -9,10 +9,9 @@ pub(crate) mod findings;
 pub(crate) mod mirror;
 mod plan;
 pub(crate) mod prune;
-mod read;
+pub(crate) mod read;
 mod save;
-pub(crate) mod standby;
 mod unchanged;
-mod write;
+pub(crate) mod write;
 
 pub(crate) use self::save::save;

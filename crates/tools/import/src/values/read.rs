@@ -18,20 +18,20 @@ use crate::server::Server;
 use crate::source::{Dump, FilePages, Source};
 
 #[derive(Clone, Copy)]
-pub(super) enum Side<'a> {
+pub(crate) enum Side<'a> {
     Server(ServerSide<'a>),
     File(&'a Job<'a>, &'a Dump),
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct ServerSide<'a> {
+pub(crate) struct ServerSide<'a> {
     job: &'a Job<'a>,
     server: &'a Server,
     is_source: bool,
 }
 
 /// With the permit for its memory. Each side has its own permits, and the source's is taken first, so nobody waits in a circle.
-pub(super) type Loaded<'a> = (Found, Option<SemaphorePermit<'a>>);
+pub(crate) type Loaded<'a> = (Found, Option<SemaphorePermit<'a>>);
 
 impl<'a> Side<'a> {
     pub fn source(job: &'a Job<'a>) -> Self {
@@ -95,7 +95,7 @@ async fn load_from_file<'a>(job: &'a Job<'a>, dump: &'a Dump, key: &Key) -> Resu
     Ok((contents.complete().map_or(Found::Nothing, Found::Value), Some(permit)))
 }
 
-pub(super) enum Pages<'a, 'k> {
+pub(crate) enum Pages<'a, 'k> {
     Server(ServerPages<'a, 'k>),
     File { job: &'a Job<'a>, key: &'k Key, kind: Kind, pages: Box<FilePages<'a>> },
 }
@@ -191,7 +191,7 @@ impl<'a> ServerSide<'a> {
     }
 }
 
-pub(super) struct ServerPages<'a, 'k> {
+pub(crate) struct ServerPages<'a, 'k> {
     side: ServerSide<'a>,
     key: &'k Key,
     kind: Kind,

@@ -14,7 +14,7 @@ use crate::model::Key;
 use crate::transactions::count_within;
 
 /// Returns the fingerprint of what the target holds now, unless the source changed so that it is unknown.
-pub(super) async fn value(
+pub(crate) async fn value(
     writer: &Writer<'_>,
     source: &Contents,
     target: Option<&Contents>,
@@ -27,7 +27,7 @@ pub(super) async fn value(
 }
 
 /// Whether a large copy can be updated without deleting it first.
-pub(super) fn keeps_members(source: &Contents, target: &Contents) -> bool {
+pub(crate) fn keeps_members(source: &Contents, target: &Contents) -> bool {
     target.kind == source.kind && (source.kind != Kind::List || target.is_part_of(source))
 }
 

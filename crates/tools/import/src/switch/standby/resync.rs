@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use anyhow::{anyhow, bail};
 
-use super::pass::Failures;
-use super::steps::{self, Contents};
+use super::keys::Failures;
+use super::moves::{self, Contents};
 use super::{Standby, metadata, saved_groups};
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
@@ -48,11 +48,14 @@ impl Standby<'_> {
             contents = self.read_contents(&keys | &streams).await?;
         }
         // A stream that either site has renamed is compared under the source's name, or all its entries would look unseen.
-        let moves = steps::moves(&contents);
+        let moves = moves::moves(&contents);
         keys.retain(|key| !moves.contains_key(key));
         self.save_keys(&keys, &mut contents).await?;
-        while let Some(renames) = steps::next_renames(&contents, |_| true) {
+        while let Some(renames) = moves::next_renames(&contents, |_| true) {
             self.verify_source().await?;
+            if self.facts.target.point != 0 {
+                job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
+            }
             ensure_none(&self.rename(renames, &mut contents).await?, "rename")?;
         }
         job.saved.forget_ids();

@@ -2,17 +2,17 @@
 
 use rivermark_types::EntryId;
 
-use super::kept::{KeptEntries, is_in_row};
-use super::tables::{Row, Table};
-use super::{POLICIES_PER_TRANSACTION, policy_command};
 use crate::fault::{Fault, Result};
 use crate::job::Writer;
 use crate::job::group_tasks::concurrently;
 use crate::model::{Entry, Group, Name, Summary};
+use crate::queues::kept::{KeptEntries, is_in_row};
+use crate::queues::tables::{Row, Table};
+use crate::queues::{ALL, POLICIES_PER_TRANSACTION, copy_policies, policy_command};
 use crate::read;
 
 /// A new queue gets its groups before its entries. After a promotion, workers would create missing groups without their policies.
-pub(crate) async fn create_groups(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
+pub(super) async fn create_groups(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
     let missing: Vec<_> = source.groups.keys().filter(|name| !target.groups.contains_key(name)).collect();
     for names in missing.chunks(POLICIES_PER_TRANSACTION) {
         writer
@@ -39,7 +39,22 @@ pub(super) fn commands_to_create_group(
     commands
 }
 
-pub(super) async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name) -> Result<()> {
+/// Follows the copying of entries and groups.
+pub(super) async fn copy_tables(writer: &Writer<'_>, source: &Summary) -> Result<()> {
+    let Writer { job, key, .. } = writer;
+    if source.policies.are_known && job.queues.is_suspended(key) {
+        copy_policies(writer, source, &read::policies(&job.target, key, source).await?).await?;
+        let copy_group = async |name| {
+            copy_jobs(writer, source, name).await?;
+            Table::Origins(name).copy(writer, ALL).await
+        };
+        concurrently(source.policies.by_owner.keys().flatten().map(copy_group)).await?;
+    }
+    copy_jobs_without_a_policy(writer, source).await?;
+    Table::Forged.copy(writer, job.arguments.since..=EntryId::MAX).await
+}
+
+async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name) -> Result<()> {
     let Writer { job, key, .. } = *writer;
     let jobs = Table::Jobs(name);
     let cursor = source.groups[name].cursor;
@@ -58,7 +73,7 @@ pub(super) async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name
 }
 
 /// A group's own copies of entries outlast its policy.
-pub(super) async fn copy_jobs_without_a_policy(writer: &Writer<'_>, source: &Summary) -> Result<()> {
+async fn copy_jobs_without_a_policy(writer: &Writer<'_>, source: &Summary) -> Result<()> {
     let Some(counters) = source.counters.filter(|counters| counters.added > source.length) else {
         return Ok(());
     };
@@ -96,7 +111,7 @@ async fn first_kept(
 
 /// Before a standby's entries are trimmed, its groups get their own copies of those jobs, and the policies that make dead letters of them.
 /// Returns whether any group has such jobs.
-pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<bool> {
+pub(super) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<bool> {
     let Writer { job, key, .. } = *writer;
     let last = source.last_trimmed().min(target.last_id);
     // A new group may have jobs that the standby holds only in a group that is about to be destroyed.

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_commands::policy::Filter;
 use rivermark_types::EntryId;
 
-use super::kept::KeptEntries;
 use crate::entries::{Pages, total_bytes};
 use crate::fault::Result;
 use crate::job::Job;
 use crate::job::group_tasks::concurrently;
 use crate::model::{Entry, Group, Key, Name, Policies, Stream, Summary};
 use crate::paging::Span;
+use crate::queues::kept::KeptEntries;
 use crate::read;
 
 /// What the filters of both sides make of a group's jobs that are pending only at the source.

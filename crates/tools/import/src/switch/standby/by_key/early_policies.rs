@@ -6,16 +6,16 @@
 use rivermark_types::EntryId;
 use tokio::try_join;
 
-use super::POLICIES_PER_TRANSACTION;
 use super::filters::rejected_jobs;
 use crate::fault::Result;
 use crate::groups::Groups;
 use crate::job::Writer;
 use crate::model::{Group, Name, Policies, Stream, Summary, local_ms};
+use crate::queues::POLICIES_PER_TRANSACTION;
 use crate::read;
 
 #[derive(Default)]
-pub(crate) struct EarlyPolicies {
+pub(super) struct EarlyPolicies {
     /// The standby's policies, with the changes that are being written.
     policies: Policies,
     /// The groups that keep their old filter until the standby has the entries up to an id, in the order of those ids.
@@ -25,7 +25,7 @@ pub(crate) struct EarlyPolicies {
 }
 
 impl EarlyPolicies {
-    /// Must follow [`super::suspension::prepare`]. A writer without a barrier must finish no job, so its groups neither catch up nor wait.
+    /// Must follow [`crate::queues::suspension::prepare`]. A writer without a barrier must finish no job, so its groups neither catch up nor wait.
     pub async fn copy(writer: &Writer<'_>, source: &Stream, target: &Summary) -> Result<Self> {
         let Writer { job, key, .. } = *writer;
         if !job.queues.is_suspended(key) {
@@ -116,7 +116,7 @@ impl EarlyPolicies {
 
 /// Must precede new entries if the source's deletions do not. With both, a promoted stream could exceed RETAIN-BYTES, and lose entries that
 /// the source still has. The stream's next update restores the limit.
-pub(crate) async fn raise_byte_limit(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
+pub(super) async fn raise_byte_limit(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
     let Writer { job, key, .. } = *writer;
     let limit = source.policies.hard_byte_limit().filter(|_| source.last_id > target.last_id);
     let Some((limit, oldest)) = limit.zip(target.oldest) else { return Ok(()) };

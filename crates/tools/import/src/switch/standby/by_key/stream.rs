@@ -3,13 +3,14 @@
 use rivermark_types::EntryId;
 use tokio::try_join;
 
-use super::{Mirror, OwnedStream, Pass};
+use super::early_policies::{EarlyPolicies, raise_byte_limit};
+use super::{delayed, jobs, transfers};
 use crate::entries::deleting;
 use crate::fault::{Fault, Result};
 use crate::groups::fingerprint;
 use crate::job::Writer;
+use crate::mirror::{Mirror, OwnedStream, Pass};
 use crate::model::{ApproxTime, Key, Stream, Summary};
-use crate::queues::early_policies::{EarlyPolicies, raise_byte_limit};
 use crate::queues::{self, suspension};
 use crate::{entries, plan, read};
 
@@ -41,14 +42,15 @@ impl Mirror<'_> {
         let is_unseen = owned.is_none_or(|it| it.fingerprints.is_none());
         let mut target = Box::pin(self.prepare_append(writer, &source, target, is_unseen)).await?;
         if let Some(copy) = &target
-            && Box::pin(queues::standby::prepare_trim(writer, wanted, &copy.summary)).await?
+            && Box::pin(jobs::prepare_trim(writer, wanted, &copy.summary)).await?
         {
             target = read::stream(&job.target, key).await?;
         }
         if let Some(copy) = target {
             target = Some(Box::pin(self.remove_entries(writer, &source, copy)).await?);
         }
-        let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough)).await?;
+        let copy_tables = async |_: &Summary| jobs::copy_tables(writer, wanted).await;
+        let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough, copy_tables)).await?;
         let may_delay = wanted.policies.may_delay()
             || (job.queues.is_suspended(key) && queues::has_delayed(&job.target, key).await?);
         self.finish(writer, wanted, may_delay).await?;
@@ -75,7 +77,7 @@ impl Mirror<'_> {
         self.copy_deletions(writer, source, target).await
     }
 
-    pub(super) async fn copy_deletions(
+    pub(crate) async fn copy_deletions(
         &self,
         writer: &Writer<'_>,
         source: &Stream,
@@ -132,7 +134,7 @@ impl Mirror<'_> {
             if target.last_id < wanted.last_id {
                 writer.apply_now(vec![key.command("XSETID").arg(wanted.last_id.to_string()).take()]).await?;
             }
-            Box::pin(queues::transfers::add_redriven_jobs(writer, wanted, &target, wanted.last_id)).await?;
+            Box::pin(transfers::add_redriven_jobs(writer, wanted, &target, wanted.last_id)).await?;
         }
         self.finish(writer, wanted, may_delay).await
     }
@@ -171,7 +173,7 @@ impl Mirror<'_> {
         let mut policies = Box::pin(EarlyPolicies::copy(writer, source, present)).await?;
         let is_new_queue = is_suspended && present.last_id == EntryId::MIN;
         if is_new_queue {
-            Box::pin(queues::standby::create_groups(writer, wanted, present)).await?;
+            Box::pin(jobs::create_groups(writer, wanted, present)).await?;
         }
         if policies.awaited_entry().is_some() {
             raise_byte_limit(writer, wanted, present).await?;
@@ -191,7 +193,7 @@ impl Mirror<'_> {
     async fn finish(&self, writer: &Writer<'_>, copied: &Summary, may_delay: bool) -> Result<()> {
         if may_delay {
             let append = async || self.append_newer(writer, copied).await;
-            Box::pin(queues::delayed::copy(writer, copied.last_id, append)).await?;
+            Box::pin(delayed::copy(writer, copied.last_id, append)).await?;
         }
         if self.update_owned(writer.key, |owned| owned.lacks_large_entries) {
             return Err(Fault::TooLarge);

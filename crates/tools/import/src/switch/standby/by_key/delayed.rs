@@ -9,14 +9,14 @@ use rivermark_types::EntryId;
 use rivermark_types::limits::BATCH_BYTES_TARGET;
 use tokio::try_join;
 
-use super::tables::{Row, Table};
-use super::{delayed_page, last_delayed};
 use crate::fault::Result;
 use crate::job::Writer;
 use crate::paging::Span;
+use crate::queues::tables::{Row, Table};
+use crate::queues::{delayed_page, last_delayed};
 
 /// `append` adds the source's entries after the id `copied`, and returns its last id. A writer without a barrier removes nothing.
-pub(crate) async fn copy(
+pub(super) async fn copy(
     writer: &Writer<'_>,
     copied: EntryId,
     append: impl AsyncFn() -> Result<EntryId>,

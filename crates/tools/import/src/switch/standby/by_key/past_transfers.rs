@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_types::{EntryId, StreamUid};
 
-use super::Standby;
-use super::steps::{self, Contents};
+use super::transfers::find_transfer;
 use super::write_barrier::{MISSED_CHANGES, wait_for_arrival};
 use crate::fault::Fault;
 use crate::model::Key;
-use crate::queues::transfers::find_transfer;
 use crate::read;
 use crate::source::transfers::Destination;
+use crate::switch::standby::Standby;
+use crate::switch::standby::moves::{self, Contents};
 
 const RENAMED: &str = "a stream that may have received its jobs keeps being renamed at the source";
 
@@ -118,7 +118,7 @@ impl Standby<'_> {
     async fn open_transfers(&self, keys: BTreeSet<Key>, contents: &Contents) -> anyhow::Result<()> {
         let Self { job, live, .. } = *self;
         let old_names: BTreeMap<_, _> =
-            steps::moves(contents).into_iter().map(|(old, new)| (new, old)).collect();
+            moves::moves(contents).into_iter().map(|(old, new)| (new, old)).collect();
         let find = async |key: &Key| {
             let old_name = old_names.get(key).unwrap_or(key);
             let mut copied = EntryId::MIN;

@@ -3,19 +3,19 @@
 use redis::Value;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
-use super::read::Side;
-use super::write;
 use crate::fault::{Fault, Result};
 use crate::job::Writer;
 use crate::model::{bytes, integer, text};
 use crate::read;
 use crate::server::Server;
+use crate::values::read::Side;
+use crate::values::write;
 
 /// Leaves room for the key and the rest of the transaction.
 const PAYLOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX / 16 * 15;
 
 /// Makes a standby's key equal to the source's value. Returns false, and writes nothing, if the source has none.
-pub(crate) async fn overwrite(writer: &Writer<'_>, source: &Server) -> Result<bool> {
+pub(super) async fn overwrite(writer: &Writer<'_>, source: &Server) -> Result<bool> {
     match dump_and_restore(writer, source).await {
         Err(Fault::TooLarge | Fault::StreamRefused(_)) => Box::pin(copy_in_pages(writer)).await,
         other => other,

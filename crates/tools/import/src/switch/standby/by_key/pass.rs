@@ -6,23 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_types::{StreamIdentity, StreamUid};
-use tokio::try_join;
 
-use super::Standby;
 use super::completeness::Unfinished;
 use super::overlap::have_common_entry;
 use super::past_transfers::Search;
-use super::steps::{self, Contents, Moves, Sides, Step};
+use super::steps::{self, Step};
+use super::values;
 use super::write_barrier::TransferCopier;
 use crate::fault::{Fault, Result};
 use crate::job::{WriteBarrier, Writer};
 use crate::mirror::Pass;
 use crate::model::{Content, Key};
 use crate::source::changes::ChangedKeys;
-use crate::{read, values};
-
-/// Keys, each with the reason why it has failed.
-pub(super) type Failures = Vec<(Key, String)>;
+use crate::switch::standby::Standby;
+use crate::switch::standby::keys::{Failures, wait_for_space};
+use crate::switch::standby::moves::{self, Contents, Sides};
 
 /// What a pass leaves to the next one.
 #[derive(Default)]
@@ -60,7 +58,7 @@ impl State {
     fn awaiting_rename(&self) -> BTreeSet<Key> {
         [&self.remaining, &self.interrupted]
             .into_iter()
-            .flat_map(|it| steps::moves(it).into_values())
+            .flat_map(|it| moves::moves(it).into_values())
             .collect()
     }
 
@@ -70,7 +68,7 @@ impl State {
         if failures.is_empty() {
             return;
         }
-        let moves = steps::moves(&self.remaining);
+        let moves = moves::moves(&self.remaining);
         for key in moves.keys().chain(moves.values()).chain(failures.iter().map(|(key, _)| key)) {
             self.interrupted.extend(self.remaining.remove_entry(key));
         }
@@ -122,7 +120,7 @@ impl Standby<'_> {
                 Some(Step::Copy(keys)) => self.copy(&keys, pass, &transfers, &mut state).await?,
                 Some(Step::Rename(renames)) => {
                     // The streams that get these names may not be fully copied yet. This step may lead to any of the other moves.
-                    let moves = steps::moves(&state.remaining);
+                    let moves = moves::moves(&state.remaining);
                     let names = moves.keys().chain(renames.values());
                     if !self.replaced_by_copies(names, &state.remaining).await?.is_empty() {
                         job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
@@ -195,12 +193,6 @@ impl Standby<'_> {
         Ok(step)
     }
 
-    /// A flush or a RENAME makes keys look unchanged or absent, without any write that would have noticed it.
-    pub(super) async fn verify_source(&self) -> anyhow::Result<()> {
-        self.job.with_retries(async || self.live.verify().await).await?;
-        Ok(self.job.ensure_standby_may_follow()?)
-    }
-
     /// The keys whose new stream at the source has entries of the old one, as after RESTORE REPLACE. The source has had those entries
     /// all along, so a copy that lacks them is incomplete.
     async fn replaced_by_copies(
@@ -219,44 +211,6 @@ impl Standby<'_> {
         let overlaps = self.read_each(&keys, may_overlap).await?;
         self.verify_source().await?;
         Ok(keys.into_iter().zip(overlaps).filter_map(|(key, overlaps)| overlaps.then_some(key)).collect())
-    }
-
-    pub(super) async fn read_contents(&self, keys: BTreeSet<Key>) -> anyhow::Result<Contents> {
-        let read = async |key: &Key| {
-            let (source, target) = try_join!(self.source_content(key), read::content(&self.job.target, key))?;
-            if target.uid().is_none() {
-                self.mirror.forget(key);
-            }
-            Ok(Sides { source, target })
-        };
-        let sides = self.read_each(&keys, read).await?;
-        Ok(keys.into_iter().zip(sides).collect())
-    }
-
-    /// The source's user may have no permission for a temporary name.
-    async fn source_content(&self, key: &Key) -> Result<Content> {
-        if !self.job.arguments.selects(&key.name.0) {
-            return Ok(Content::Nothing);
-        }
-        read::content(&self.live.server, key).await
-    }
-
-    /// No step is safe while a key is unknown, because that key may hold any renamed stream. So each failure counts as an outage.
-    pub(super) async fn read_each<T>(
-        &self,
-        keys: &BTreeSet<Key>,
-        read: impl AsyncFn(&Key) -> Result<T>,
-    ) -> anyhow::Result<Vec<T>> {
-        let read = async |key: &Key| match read(key).await {
-            Err(fault) if fault.is_about_stream() => Err(Fault::Unavailable(fault.to_string())),
-            other => other,
-        };
-        self.job
-            .each(keys, read)
-            .await?
-            .into_iter()
-            .map(|(_, result)| result.map_err(anyhow::Error::msg))
-            .collect()
     }
 
     async fn copy(
@@ -307,8 +261,7 @@ impl Standby<'_> {
         transfers: &TransferCopier<'_>,
     ) -> Result<CopyOutcome> {
         let Content::Stream(identity) = sides.source else {
-            let is_copied =
-                values::standby::overwrite(&Writer::new(self.job, key), &self.live.server).await?;
+            let is_copied = values::overwrite(&Writer::new(self.job, key), &self.live.server).await?;
             return Ok(if is_copied { CopyOutcome::Copied } else { CopyOutcome::Replaced });
         };
         let has_new_identity = sides.target != Content::Nothing && sides.target != sides.source;
@@ -341,68 +294,4 @@ impl Standby<'_> {
         }
         result
     }
-
-    /// Continues with the renames that have waited for these names. It does not ask the source meanwhile, so the loss of the source
-    /// leaves no stream with a temporary name.
-    pub(super) async fn rename(
-        &self,
-        mut renames: Moves,
-        contents: &mut Contents,
-    ) -> anyhow::Result<Failures> {
-        loop {
-            let failures = self.rename_each(&renames, contents).await?;
-            match steps::next_renames(contents, |_| false) {
-                Some(next) if failures.is_empty() => renames = next,
-                _ => return Ok(failures),
-            }
-        }
-    }
-
-    async fn rename_each(&self, renames: &Moves, contents: &mut Contents) -> anyhow::Result<Failures> {
-        let mut keys = renames.keys().cloned().collect();
-        let failures =
-            self.write_each(&keys, async |writer| writer.rename(&renames[writer.key]).await).await?;
-        // A stream may have expired before its RENAME.
-        keys.extend(renames.values().cloned());
-        let targets = self.read_each(&keys, async |key| read::content(&self.job.target, key).await).await?;
-        for (key, target) in keys.into_iter().zip(targets) {
-            self.note_replaced(key, target, contents);
-        }
-        Ok(failures)
-    }
-
-    pub(super) async fn delete(
-        &self,
-        keys: &BTreeSet<Key>,
-        contents: &mut Contents,
-    ) -> anyhow::Result<Failures> {
-        let failures =
-            self.write_each(keys, async |writer| writer.apply(vec![writer.key.command("DEL")]).await).await?;
-        for key in keys - &failures.iter().map(|(key, _)| key.clone()).collect() {
-            self.note_replaced(key, Content::Nothing, contents);
-        }
-        Ok(failures)
-    }
-
-    fn note_replaced(&self, key: Key, target: Content, contents: &mut Contents) {
-        self.mirror.forget(&key);
-        contents.entry(key).or_insert(Sides { source: Content::Nothing, target }).target = target;
-    }
-
-    async fn write_each(
-        &self,
-        keys: &BTreeSet<Key>,
-        write: impl AsyncFn(Writer<'_>) -> Result<()>,
-    ) -> anyhow::Result<Failures> {
-        let results = self
-            .job
-            .each(keys, async |key| write(Writer::new(self.job, key)).await.map_err(wait_for_space))
-            .await?;
-        Ok(results.into_iter().filter_map(|(key, result)| Some((key.clone(), result.err()?))).collect())
-    }
-}
-
-/// A standby that is out of space does not stop its follower.
-fn wait_for_space(fault: Fault) -> Fault {
-    if let Fault::Refused(reason) = fault { Fault::StreamRefused(reason) } else { fault }
 }

@@ -4,23 +4,23 @@ use rivermark_types::EntryId;
 use tokio::try_join;
 
 use super::early_policies::EarlyPolicies;
-use super::kept::{KeptEntries, is_in_row};
-use super::last_delayed;
-use super::standby::commands_to_create_group;
-use super::suspension::{self, Upgrade, suspend};
-use super::tables::{Row, Table};
+use super::jobs::commands_to_create_group;
 use crate::entries::{Pages, total_bytes};
 use crate::fault::{Fault, Result};
 use crate::job::group_tasks::concurrently;
 use crate::job::{Job, Writer};
 use crate::model::{Entry, Group, Key, Name, Stream, Summary, has_field};
 use crate::paging::Span;
+use crate::queues::kept::{KeptEntries, is_in_row};
+use crate::queues::last_delayed;
+use crate::queues::suspension::{self, Upgrade, suspend};
+use crate::queues::tables::{Row, Table};
 use crate::read;
 use crate::source::transfers::Destination;
 
 /// Looks in a source's stream for redriven jobs, and for dead letters after the id `copied`. A dead letter can be a delayed entry, then
 /// an entry, and then a group's own copy. Reading in that order also finds one that moves on meanwhile.
-pub(crate) async fn find_transfer(job: &Job<'_>, key: &Key, copied: EntryId) -> Result<Option<Destination>> {
+pub(super) async fn find_transfer(job: &Job<'_>, key: &Key, copied: EntryId) -> Result<Option<Destination>> {
     let destination = |is_redrive| Destination { key: key.clone(), is_redrive };
     if has_delayed_dead_letters(job, key).await? {
         return Ok(Some(destination(false)));
@@ -92,7 +92,7 @@ fn is_redriven(row: &[Vec<u8>]) -> bool {
 
 /// Returns false if the stream's new entries must be added first, because a group can hold no job beyond the last id. `has_copy` says
 /// whether the standby's key holds that stream.
-pub(crate) async fn add_redriven_jobs_alone(writer: &Writer<'_>, has_copy: bool) -> Result<bool> {
+pub(super) async fn add_redriven_jobs_alone(writer: &Writer<'_>, has_copy: bool) -> Result<bool> {
     let Writer { job, key, .. } = *writer;
     let (source, target) = try_join!(job.source_stream(key), read::stream(&job.target, key))?;
     let source = source.ok_or(Fault::Replaced)?;
@@ -109,7 +109,7 @@ pub(crate) async fn add_redriven_jobs_alone(writer: &Writer<'_>, has_copy: bool)
 }
 
 /// Removes nothing.
-pub(crate) async fn add_redriven_jobs(
+pub(super) async fn add_redriven_jobs(
     writer: &Writer<'_>,
     source: &Summary,
     target: &Summary,

@@ -13,11 +13,11 @@ use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::sleep;
 use tokio::try_join;
 
+use super::transfers::add_redriven_jobs_alone;
 use super::{Standby, position};
 use crate::fault::{Fault, Result};
 use crate::job::{STREAMS_AT_ONCE, WriteBarrier, Writer};
 use crate::model::{Content, Key};
-use crate::queues::transfers::add_redriven_jobs_alone;
 use crate::read;
 use crate::source::Live;
 use crate::source::changes::{MessageNumbers, Position};

@@ -1,0 +1,81 @@
+//! What the standby costs, and what it holds after faults of the follower and of its own site.
+
+use rivermark_tests::Cluster;
+
+use super::{catch_up, follow, tool};
+use crate::import::client::{Client, wait_until};
+use crate::import::program::import;
+use crate::import::queues::{add_queue, two_clusters};
+
+/// What the cluster has sent to clients while `change` was made and copied.
+fn bytes_for(source: &mut Client, target: &mut Client, change: &str) -> u64 {
+    let sent = |source: &mut Client| {
+        let stats = source.text("INFO stats");
+        let bytes = stats.lines().find_map(|line| line.strip_prefix("total_net_output_bytes:"));
+        bytes.and_then(|text| text.parse::<u64>().ok()).expect("a number")
+    };
+    let before = sent(source);
+    source.run(change);
+    catch_up(source, target);
+    sent(source) - before
+}
+
+#[test]
+fn a_small_change_or_a_rename_of_a_large_key_sends_little() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    let noise =
+        |n: u64| format!("{:x}", u128::from(n + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
+    for command in ["ZADD scores #", "RPUSH list", "HSET hash #", "XADD log * n"] {
+        source.run_all((0..10_000).map(|n| format!("{} {}", command.replace('#', &n.to_string()), noise(n))));
+    }
+    source.run("XGROUP CREATE log g 0; XREADGROUP GROUP g ann STREAMS log >");
+    let _follower = follow(&source, &target, "");
+    for change in [
+        "ZADD scores 5000.5 new",
+        "LPOP list; RPUSH list new",
+        "HSET hash 7 new",
+        "XADD log * n new; XAUTOCLAIM log g bob 0 0 COUNT 1",
+        "XGROUP DESTROY log g",
+        "RENAME log {b}log",
+        "RENAME {b}log {a}log",
+    ] {
+        let bytes = bytes_for(&mut source, &mut target, change);
+        assert!(bytes < 50_000, "{change} has sent {bytes} bytes");
+    }
+    import(&source, &target, "--check --values").exits_with(0, &["Equal"]);
+}
+
+#[test]
+fn a_promoted_standby_knows_the_idempotent_ids_and_the_accounts() {
+    let (mut source, mut target, clusters) = two_clusters();
+    add_queue(&mut source);
+    let id = source.text("XADD orders IDMP shop 17 * item tea");
+    drop(follow(&source, &target, ""));
+    tool(&clusters[1], "promote");
+    assert_eq!(target.text("XADD orders IDMP shop 17 * item tea"), id);
+    assert_eq!(target.send("XINFO POLICY jobs g ACCOUNT"), source.send("XINFO POLICY jobs g ACCOUNT"));
+}
+
+#[test]
+fn a_point_that_does_not_fit_leaves_the_last_one_whole() {
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run("RPUSH {a}todo job; SET {b}size small");
+    let mut follower = follow(&source, &target, "");
+    target.run("CONFIG SET maxmemory 1");
+    source.run("MULTI; DEL {a}todo; RPUSH {b}done job; SET {b}size large; EXEC");
+    follower.prints("OOM");
+    tool(&clusters[1], "promote");
+    assert_eq!([target.number("LLEN {a}todo"), target.number("LLEN {b}done")], [1, 0]);
+}
+
+#[test]
+fn a_key_that_the_source_renews_outlasts_an_outage_of_the_follower() {
+    let clusters = [Cluster::start(1, 1), Cluster::start(1, 1)];
+    let [mut source, mut target] = clusters.each_ref().map(|it| Client::open(it.port(0)));
+    source.run("SET lease ann PX 3000");
+    drop(follow(&source, &target, ""));
+    source.run("PERSIST lease");
+    wait_until("the copied deadline has passed", || target.number("EXISTS lease") == 0);
+    drop(follow(&source, &target, ""));
+    assert_eq!((target.text("GET lease"), target.number("TTL lease")), ("ann".to_owned(), -1));
+}
