@@ -160,6 +160,8 @@ metrics:
   serviceMonitor:
     enabled: false
     interval: 15s
+    # The label `cluster` of all metrics. The default is NAMESPACE/NAME. A standby needs another value than its source.
+    clusterLabel: ""
     labels: {}
   # The alerts cover every cluster that a Prometheus scrapes, so enable them in one release only.
   prometheusRule:

@@ -160,6 +160,15 @@ def test_text_stays_text(helm: Path) -> None:
     assert arguments == ["restore", "--match", TEXT, "/backups/a.backup", "s3://b/c"]
 
 
+@pytest.mark.parametrize("label", ["", TEXT])
+def test_the_label_of_the_cluster_can_be_set(helm: Path, label: str) -> None:
+    values = VALUES["everything"] | {"metrics": {"serviceMonitor": {"enabled": True, "clusterLabel": label}}}
+    [monitor] = [manifest for manifest in render(helm, values) if manifest["kind"] == "ServiceMonitor"]
+    rules = monitor["spec"]["endpoints"][0]["relabelings"]
+    [replacement] = [rule["replacement"] for rule in rules if rule["targetLabel"] == "cluster"]
+    assert (replacement == label) if label else ("/longlong" in replacement)
+
+
 def test_alerts_and_dashboard_are_those_of_the_repository(helm: Path) -> None:
     manifests = render(helm, VALUES["everything"])
     rules = ROOT / "deploy/prometheus/rivermark.rules.yml"
