@@ -38,6 +38,8 @@ pub const RESP_PORT: u16 = 6379;
 pub const RPC_PORT: u16 = 16379;
 /// The port for operators' tools.
 pub const HTTP_PORT: u16 = 8379;
+/// The nodes of a second cluster are numbered from this on, plus one.
+pub const SECOND_SITE: u64 = 1000;
 pub const DATA_DIRECTORY: &str = "/data";
 /// How long nodes retry a command: less than the time that clients wait.
 pub const RETRY_MS_MAX: u64 = 4_000;
@@ -131,7 +133,8 @@ impl Machine {
         let spec = self.spec;
         let rpc_port = self.rpc_port.load(Ordering::Relaxed);
         let unspecified = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        let initial_nodes = (1..=spec.nodes).map(|id| InitialNode {
+        let site = if self.id > SECOND_SITE { SECOND_SITE } else { 0 };
+        let initial_nodes = (site + 1..=site + spec.nodes).map(|id| InitialNode {
             id,
             rpc_address: host(id, rpc_port),
             resp_address: host(id, RESP_PORT),

@@ -23,6 +23,7 @@ mod recovery;
 mod rollback;
 mod stalls;
 mod standby;
+mod two_sites;
 mod upgrade;
 
 use std::time::Duration;
@@ -76,6 +77,7 @@ pub enum Scenario {
     OldCluster,
     Standby,
     Functions,
+    TwoSites,
 }
 
 impl Scenario {
@@ -124,6 +126,7 @@ impl Scenario {
             Self::HiddenDamage | Self::RecoveryWithHiddenDamage => {
                 ClusterSpec { nodes: 3, replication: 3, history: spec.history.cold(), ..spec }
             }
+            Self::TwoSites => ClusterSpec { shards: spec.shards.max(2), ..spec },
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
             Self::DeadNodes => ClusterSpec { nodes: 5, replication: 3, shards: spec.shards.max(2), ..spec },
@@ -153,6 +156,7 @@ impl Scenario {
                 | Self::HistoryPowerCuts
                 | Self::Standby
                 | Self::Functions
+                | Self::TwoSites
         )
     }
 
@@ -188,6 +192,7 @@ impl Scenario {
             Self::FalseAlarm => false_alarm::depose_live_leaders(world),
             Self::Standby => standby::follow_and_promote(world),
             Self::Functions => functions::flush_and_restore(world),
+            Self::TwoSites => two_sites::follow_and_promote(world, spec),
             Self::Upgrade => upgrade::replace_each_node(world),
             Self::OldCluster => upgrade::replace_all_nodes(world),
         }?;

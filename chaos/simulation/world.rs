@@ -67,6 +67,18 @@ pub fn new_sim(seed: u64, latency_max: Duration) -> Sim<'static> {
         .build()
 }
 
+/// The machines of a second cluster, and their faults.
+pub struct Site {
+    machines: Vec<Arc<Machine>>,
+    repairs: Vec<(Duration, Repair)>,
+}
+
+impl Site {
+    pub fn new(machines: Vec<Arc<Machine>>) -> Self {
+        Self { machines, repairs: Vec::new() }
+    }
+}
+
 /// Machines are named by their indexes in `machines`.
 pub struct World {
     pub sim: Sim<'static>,
@@ -99,6 +111,18 @@ impl World {
             held: Default::default(),
             fault_log: Default::default(),
         }
+    }
+
+    /// Applies an action to the machines of another cluster. It must not advance time.
+    pub fn at(&mut self, site: &mut Site, action: impl FnOnce(&mut Self)) {
+        self.swap(site);
+        action(self);
+        self.swap(site);
+    }
+
+    fn swap(&mut self, site: &mut Site) {
+        std::mem::swap(&mut self.machines, &mut site.machines);
+        std::mem::swap(&mut self.repairs, &mut site.repairs);
     }
 
     pub fn now(&self) -> Duration {

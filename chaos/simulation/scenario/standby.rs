@@ -1,4 +1,4 @@
-//! The scenario in which the cluster is first a source and then a standby, while its nodes lose power. Its client plays the follower.
+//! The scenario in which the cluster is first a source and then a standby, while its nodes lose power. Its client plays the follower of release 0.5.
 
 use std::cell::Cell;
 
@@ -309,7 +309,7 @@ async fn name_of_stream() -> ScenarioResult<&'static str> {
     if let [name] = found[..] { Ok(name) } else { Err(format!("the renamed stream has the names {found:?}")) }
 }
 
-async fn send_once(node: u64, command: &[&str]) -> Option<Reply> {
+pub(super) async fn send_once(node: u64, command: &[&str]) -> Option<Reply> {
     connect(node).await.ok()?.command(command).await.ok()
 }
 
@@ -326,12 +326,12 @@ async fn copy(keys: &[&str], commands: &[&[&str]]) -> Option<Reply> {
     connection.command(&["EXEC"]).await.ok()
 }
 
-fn field<'a>(reply: &'a Reply, name: &str) -> ScenarioResult<&'a Reply> {
+pub(super) fn field<'a>(reply: &'a Reply, name: &str) -> ScenarioResult<&'a Reply> {
     let pair = reply.items().chunks_exact(2).find(|pair| pair[0].text().as_deref() == Some(name));
     pair.map(|pair| &pair[1]).ok_or_else(|| format!("{reply:?} lacks {name}"))
 }
 
-fn integer(reply: &Reply) -> i64 {
+pub(super) fn integer(reply: &Reply) -> i64 {
     let Reply::Integer(number) = reply else { panic!("{reply:?} is not a number") };
     *number
 }

@@ -51,6 +51,8 @@ const RUNS: [(&str, &[&str]); 7] = [
             "830:false-alarm+large-move",
             "870:standby+reshard",
             "871:functions+reshard",
+            "880:two-sites+scripts",
+            "881:two-sites+queues+reshard",
         ],
     ),
     (
@@ -114,7 +116,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 66] = [
+const MUTANTS: [(&str, &str, &str); 69] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -168,6 +170,9 @@ const MUTANTS: [(&str, &str, &str); 66] = [
     ("drop-packed-writes", "8", "scripts"),
     ("reverse-logged-messages", "8", "scripts"),
     ("promote-without-resuming", "870", "standby"),
+    ("take-point-without-pause", "880", "two-sites"),
+    ("promote-without-completion", "880", "two-sites"),
+    ("show-before-commit", "880", "two-sites"),
     ("trust-own-clock", "800", "wrong-clocks"),
     ("ignore-heartbeat-delay", "800", "wrong-clocks"),
     ("drop-unverified", "816", "hidden-damage+backups+relaxed"),
