@@ -141,6 +141,7 @@ fn a_standby_reports_its_follower_and_a_follower_that_returns_after_the_promotio
     let follower = follow(&source, &target, "");
     let address = format!("127.0.0.1:{}", source.port);
     assert!(tool(&clusters[1], "cluster status").contains(&format!("a standby of {address}")));
+    assert!(tool(&clusters[1], "groups").contains("(suspended)"));
     assert!(
         http_get(clusters[1].http_port(0), "/metrics")
             .expect("metrics")

@@ -79,3 +79,33 @@ fn a_key_that_the_source_renews_outlasts_an_outage_of_the_follower() {
     drop(follow(&source, &target, ""));
     assert_eq!((target.text("GET lease"), target.number("TTL lease")), ("ann".to_owned(), -1));
 }
+
+#[test]
+fn a_full_standby_gets_the_deletions_that_free_it() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run_all((0..2).map(|n| format!("SET large:{n} {}", "x".repeat(50_000))));
+    let follower = follow(&source, &target, "");
+    target.run("CONFIG SET maxmemory 1");
+    wait_until("the standby is full", || target.text("INFO memory").contains("maxmemory:1\r"));
+    source.run("DEL large:0");
+    wait_until("the deletion is copied", || target.number("DBSIZE") == 1);
+    drop(follower);
+    source.run("DEL large:1");
+    drop(follow(&source, &target, ""));
+    assert_eq!(target.number("DBSIZE"), 0);
+}
+
+#[test]
+fn keys_that_are_no_longer_selected_are_named_and_deleted_on_request() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run("RPUSH old job; SET kept 1; SELECT 1; SET other 1; SELECT 0");
+    drop(follow(&source, &target, ""));
+    source.run("LMOVE old new LEFT LEFT");
+    follow(&source, &target, "--exclude old --db 0")
+        .prints("2 keys that the follower does not copy, such as \"old\"");
+    assert_eq!(target.number("EXISTS old"), 1);
+    follow(&source, &target, "--exclude old --db 0 --prune").prints("Deleted 2 keys");
+    assert_eq!([target.number("EXISTS old"), target.number("EXISTS new kept")], [0, 2]);
+    target.run("SELECT 1");
+    assert_eq!(target.number("DBSIZE"), 0);
+}

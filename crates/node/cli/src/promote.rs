@@ -37,7 +37,7 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
         } else {
             say!(
                 "It has every write that the source acknowledged before {} UTC ({complete_at} ms), \
-                 except to keys that the follower's --match, --exclude or --db left out.",
+                 except to keys that the follower's --match, --exclude or --db left out. Those are missing or out of date.",
                 human::utc(complete_at)
             );
         }

@@ -42,6 +42,7 @@ Exit status: 0 if both sides are equal, 1 if they are not, 2 if the import did n
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(group = clap::ArgGroup::new("with_values").args(["values", "standby"]).multiple(true))]
 pub struct ImportArguments {
     #[allow(rustdoc::broken_intra_doc_links, reason = "this is the text of --help")]
     /// Server or RDB file to read: redis://[USER@]HOST[:PORT][/DB], rediss://… for TLS, or a path. For a cluster, any node
@@ -87,8 +88,9 @@ pub struct ImportArguments {
     #[arg(long)]
     pub(crate) replace: bool,
     /// Delete the selected values that only the target has, such as the copy of a queue that is empty by now. They are saved first.
-    /// It is refused if programs appear to be using the target
-    #[arg(long, requires = "values", conflicts_with_all = ["check", "standby"])]
+    /// It is refused if programs appear to be using the target. With --standby, delete the standby's keys that are not selected
+    /// instead, without saving them
+    #[arg(long, requires = "with_values", conflicts_with_all = ["check", "resync"])]
     pub(crate) prune: bool,
     /// New file for what --replace, --prune or --resync delete at the target [default: rivermark-saved-TIME.jsonl]
     #[arg(long, value_name = "FILE")]

@@ -220,6 +220,21 @@ pub(crate) async fn keys_of_target(job: &Job<'_>, kind: Option<&str>) -> Result<
     Ok(found.await?.into_iter().flatten().collect())
 }
 
+/// The keys of a standby that its follower does not copy.
+pub(crate) async fn unselected_keys_of_standby(job: &Job<'_>) -> Result<BTreeSet<Key>> {
+    let mut found = BTreeSet::new();
+    let keyspace = job.target.info(&(job.target.seed(), 0), &["keyspace"]).await?;
+    for database in keyspace.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok()) {
+        let is_selected = |key: &Key| job.databases.selects(database) && job.arguments.selects(&key.name.0);
+        let collect = async |keys: Vec<Key>| {
+            found.extend(keys.into_iter().filter(|key| !is_selected(key)));
+            Ok(())
+        };
+        scan_matching(&job.target, &(job.target.seed(), database), None, None, collect).await?;
+    }
+    Ok(found)
+}
+
 async fn scan_keys(
     job: &Job<'_>,
     server: &Server,

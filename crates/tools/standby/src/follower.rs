@@ -16,6 +16,7 @@ const POINT_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between points is at least this many times as long as the source's writes have waited for the last one.
 const INTERVAL_IN_PAUSES: u32 = 25;
 const POINT_INTERVAL_MAX: Duration = Duration::from_secs(2);
+const BYTES_BEYOND_LIMITS_MAX: u64 = 16 << 20;
 const KEEP_INTERVAL: Duration = Duration::from_millis(POINT_IDLE_MS_MAX / 4);
 
 #[derive(Clone, Debug)]
@@ -52,6 +53,8 @@ pub struct Follower {
     /// Where the regular comparison goes on.
     check_from: KeyPosition,
     source_bytes: u64,
+    /// The same at the last point that this follower has committed.
+    copied_bytes: Option<u64>,
 }
 
 impl Follower {
@@ -66,6 +69,7 @@ impl Follower {
             check_at: now + options.first_check_after,
             check_from: KeyPosition::START,
             source_bytes: 0,
+            copied_bytes: None,
             options,
         }
     }
@@ -126,6 +130,7 @@ impl Follower {
         sites.verify_source(&point.cluster_id).await.map_err(Failure::Site)?;
 
         let transfer = Transfer::new(sites, &selection, &point, registration.epoch, !state.is_complete);
+        transfer.bytes_beyond_limits.set(bytes_beyond_limits(state, self.copied_bytes, point.stored_bytes));
         let staged = tokio::select! {
             staged = transfer.run(base) => staged,
             never = keep(sites, PointRequest { keep: Some(point.id), ..request }) => match never {},
@@ -142,6 +147,7 @@ impl Follower {
         };
         call::<S, bool>(sites, (Site::Standby, "COMMIT"), &commit, &[]).await?;
         (self.needs_new_id, self.must_compare) = (false, false);
+        self.copied_bytes = Some(point.stored_bytes);
         self.known = Some((registration, CopyState { point: point.id, is_complete: true }));
 
         let mut copied = Copied { time: point.time, differing: None, is_verified: false };
@@ -158,6 +164,16 @@ impl Follower {
             copied.differing = differing;
         }
         Ok(copied)
+    }
+}
+
+/// A full standby must still get the deletions that free its memory. So a point may need as much as the source has shrunk by.
+fn bytes_beyond_limits(state: CopyState, copied_bytes: Option<u64>, source_bytes: u64) -> u64 {
+    match copied_bytes {
+        Some(copied) => copied.saturating_sub(source_bytes).min(BYTES_BEYOND_LIMITS_MAX),
+        // A new follower does not know whether the source has shrunk since the standby's point.
+        None if state.point != 0 => BYTES_BEYOND_LIMITS_MAX,
+        None => 0,
     }
 }
 

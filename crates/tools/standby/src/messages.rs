@@ -57,6 +57,8 @@ pub enum StagedChange {
     Direct(Vec<Fragment>),
     /// A copy of a key under another name. Nothing is staged if the two are in different shards.
     Copy(StreamKey, StreamKey),
+    /// Like `Hidden`, but even a full standby takes them, because the point frees more than they need.
+    Shrinking(Vec<Fragment>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +86,7 @@ wire_struct! {
     StageRequest { epoch, point, change }
     CommitRequest { follower, point, time, lag_ms, completion, staged }
 }
-wire_enum! { StagedChange { 0 => Hidden(fragments), 1 => Direct(fragments), 2 => Copy(from, to) } }
+wire_enum! { StagedChange { 0 => Hidden(fragments), 1 => Direct(fragments), 2 => Copy(from, to), 3 => Shrinking(fragments) } }
 wire_enum! { Reply { 0 => Done(encoded), 1 => Failed(setback) } }
 
 const CHECKSUM_BYTES: usize = size_of::<u32>();

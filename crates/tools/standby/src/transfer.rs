@@ -26,6 +26,8 @@ pub(crate) struct Transfer<'a, S> {
     epoch: u64,
     /// Whether the copy is incomplete, so that edits take effect at once.
     is_direct: bool,
+    /// How many more bytes of edits even a full standby takes.
+    pub bytes_beyond_limits: Cell<u64>,
     /// Set before anything is sent to be staged.
     pub has_written: Cell<bool>,
     /// The standby's shards that have staged something.
@@ -45,8 +47,19 @@ impl<'a, S: Sites> Transfer<'a, S> {
         epoch: u64,
         is_direct: bool,
     ) -> Self {
-        let (has_written, staged, departed, arrived) = Default::default();
-        Self { sites, selection, point, epoch, is_direct, has_written, staged, departed, arrived }
+        let (bytes_beyond_limits, has_written, staged, departed, arrived) = Default::default();
+        Self {
+            sites,
+            selection,
+            point,
+            epoch,
+            is_direct,
+            bytes_beyond_limits,
+            has_written,
+            staged,
+            departed,
+            arrived,
+        }
     }
 
     /// Stages all edits. The standby has the point `base`, as far as the source's shards know it.
@@ -178,15 +191,19 @@ impl<'a, S: Sites> Transfer<'a, S> {
     }
 
     async fn stage_fragments(&self, fragments: Vec<Fragment>) -> Done<S> {
-        if !fragments.is_empty() {
-            self.stage(if self.is_direct {
-                StagedChange::Direct(fragments)
-            } else {
-                StagedChange::Hidden(fragments)
-            })
-            .await?;
+        if fragments.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let bytes = fragments.iter().map(Fragment::bytes).sum::<usize>() as u64;
+        let change = if self.is_direct {
+            StagedChange::Direct(fragments)
+        } else if let Some(left) = self.bytes_beyond_limits.get().checked_sub(bytes) {
+            self.bytes_beyond_limits.set(left);
+            StagedChange::Shrinking(fragments)
+        } else {
+            StagedChange::Hidden(fragments)
+        };
+        self.stage(change).await.map(drop)
     }
 
     /// Returns whether any shard has staged something.

@@ -27,6 +27,9 @@ pub(super) async fn stage(
         StagedChange::Hidden(fragments) | StagedChange::Direct(fragments) => {
             stage_fragments(shards, epoch, point, StageMode::Direct, fragments).await
         }
+        StagedChange::Shrinking(fragments) => {
+            stage_fragments(shards, epoch, point, StageMode::Completion, fragments).await
+        }
         StagedChange::Copy(from, to) => {
             let topology = shards.topology();
             let shard = owner(&topology, &to)?;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use redis::cmd;
 use rivermark_commands::point::{Selection, Setback};
@@ -13,11 +13,13 @@ use rivermark_standby::{Copied, CopyState, Failure, Follower, Options, Registrat
 use rivermark_types::versions;
 use tokio::sync::Mutex;
 
+use super::moves::Contents;
 use super::{REFRESH_INTERVAL, Standby, WAIT_REPORTED_AFTER, metadata, position};
-use crate::fault::{Fault, Result};
+use crate::discover;
+use crate::fault::{Fault, Result, if_supported};
 use crate::job::follower::RoleInfo;
 use crate::model::{Key, Name, bytes};
-use crate::progress::note;
+use crate::progress::{counted, note};
 use crate::server::Server;
 
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(60);
@@ -51,6 +53,7 @@ impl Standby<'_> {
         // The new id keeps a late write or report of the earlier kind from overtaking a point.
         follower.reports_completeness.set(false);
         job.with_retries(async || follower.register(&job.target, true).await).await?;
+        Box::pin(self.handle_unselected_keys()).await?;
         let sites = Connections { standby: self, busy: RefCell::default() };
         let points = Mutex::new(Follower::new(self.options()?));
         let step = async || match points.lock().await.step(&sites).await {
@@ -89,6 +92,36 @@ impl Standby<'_> {
                 (refreshed_at, topology_epoch) = (Instant::now(), None);
             }
         }
+    }
+
+    /// They may be copies from a wider selection, but also all that is left of a flushed database, or an old site's own keys. So only
+    /// the operator can decide to delete them.
+    async fn handle_unselected_keys(&self) -> anyhow::Result<()> {
+        let job = self.job;
+        if job.selects_all_keys() {
+            return Ok(());
+        }
+        let list = async || discover::unselected_keys_of_standby(job).await;
+        let mut keys = job.with_retries(async || if_supported(list().await)).await?.unwrap_or_default();
+        // Such a stream has a selected name at the source, and the first point renames it.
+        keys.retain(|key| !key.is_temporary());
+        let Some(example) = keys.first() else { return Ok(()) };
+        let what = format!(
+            "{} that the follower does not copy, such as {example}",
+            counted(keys.len() as u64, "key")
+        );
+        if !job.arguments.prune {
+            note(&format!(
+                "Warning: the standby has {what}. Programs would find them, out of date, after a promotion. To delete them, start the \
+                 follower once with --prune."
+            ));
+            return Ok(());
+        }
+        if let Some((key, reason)) = self.delete(&keys, &mut Contents::new()).await?.first() {
+            bail!("cannot delete {key}: {reason}");
+        }
+        note(&format!("Deleted {what}."));
+        Ok(())
     }
 
     fn options(&self) -> anyhow::Result<Options> {
@@ -133,7 +166,9 @@ impl Standby<'_> {
         let arguments = self.job.arguments;
         let (cause, needs_operator) = match failure {
             Failure::Setback(full @ Setback::Full) => (
-                format!("{full} (OOM). Raise its maxmemory or its disk space, or copy less with --match"),
+                format!(
+                    "{full} (OOM). Raise its maxmemory or its disk space, or copy less with --match and --prune"
+                ),
                 true,
             ),
             Failure::Setback(setback) => (setback.to_string(), matches!(setback, Setback::Unreadable(_))),
