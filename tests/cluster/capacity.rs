@@ -16,11 +16,10 @@ fn logged_per_write(nodes: u16) -> f64 {
     let before = logged();
     let replies = pipeline(&mut cluster.connect(0), &adds);
     assert!(replies.iter().all(|reply| !reply.is_error()), "{replies:?}");
-    for node in 0..nodes {
-        cluster.wait_until_caught_up(node);
-    }
-    let added = logged().into_iter().zip(before).map(|(after, before)| after - before);
-    added.fold(0.0, f64::max) / STREAMS as f64
+    let added = || logged().into_iter().zip(&before).map(|(after, before)| after - before);
+    let in_three_replicas = (3 * STREAMS * VALUE_BYTES) as f64;
+    cluster.wait_until("all replicas have the writes", |_| added().sum::<f64>() >= in_three_replicas);
+    added().fold(0.0, f64::max) / STREAMS as f64
 }
 
 #[test]

@@ -109,7 +109,8 @@ fn a_read_that_expects_to_wait_gets_the_same_replies() {
 
 #[test]
 fn a_consumer_whose_attempt_was_deferred_does_not_overtake_an_older_one() {
-    let cluster = Cluster::start(1, 1);
+    let cluster = Cluster::start(NODES, 1);
+    cluster.wait_until_healthy();
     let producer = &mut cluster.connect(0);
     let read = |consumer| format!("XREADGROUP GROUP g {consumer} COUNT 1 BLOCK 0 STREAMS jobs >");
     run(producer, "XGROUP CREATE jobs g $ MKSTREAM");

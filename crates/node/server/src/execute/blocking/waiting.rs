@@ -215,10 +215,13 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
             let reserved = client.budget.reserve(WRITE_REPLY_COPIES * wait.reply_bytes()).await;
             *client.reserved.lock() = reserved;
             detect_disconnect().await;
-            if let (Some(waiter), WaitResult::Woken(Wakeup { pop: Some(pop), .. })) = (waiter, &waited)
-                && !mutants::is_on(Mutant::RaceWokenPops)
-            {
-                let _ = timeout(OLDER_POP_TIMEOUT, waiter.wait_for_older(pop.key as usize)).await;
+            if let (Some(waiter), WaitResult::Woken(Wakeup { pop: Some(pop), .. })) = (waiter, &waited) {
+                if mutants::is_on(Mutant::RaceWokenPops) {
+                    // The simulation's one thread would run the pops in order. Several threads do not.
+                    tokio::time::sleep(Duration::from_millis(rand::random_range(0..5))).await;
+                } else {
+                    let _ = timeout(OLDER_POP_TIMEOUT, waiter.wait_for_older(pop.key as usize)).await;
+                }
             }
             waited
         };
