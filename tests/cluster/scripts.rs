@@ -104,7 +104,7 @@ fn slow_scripts_take_turns_with_other_clients_time_out_nobody_and_can_be_killed(
 #[test]
 fn a_script_that_outlasts_election_timeouts_keeps_its_leader() {
     let cluster = Cluster::start_with(3, 1, "script-timeout-ms = 5000");
-    cluster.wait_until_healthy();
+    cluster.wait_until_balanced();
     let connection = &mut cluster.connect(0);
     assert!(!run(connection, "EVAL return 0").is_error());
     let terms = || Vec::from_iter((0..3).map(|node| cluster.metric(node, "rivermark_replica_term")));

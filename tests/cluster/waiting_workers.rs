@@ -13,7 +13,7 @@ const NODES: u16 = 3;
 const WORKERS: u16 = 32;
 
 fn leader(cluster: &Cluster) -> u16 {
-    cluster.wait_until_healthy();
+    cluster.wait_until_balanced();
     let slots = run(&mut cluster.connect(0), "CLUSTER SLOTS");
     let leads =
         |node: &u16| slots.items()[0].items()[2].items()[1] == Reply::Integer(cluster.port(*node).into());
@@ -110,7 +110,7 @@ fn a_read_that_expects_to_wait_gets_the_same_replies() {
 #[test]
 fn a_consumer_whose_attempt_was_deferred_does_not_overtake_an_older_one() {
     let cluster = Cluster::start(NODES, 1);
-    cluster.wait_until_healthy();
+    cluster.wait_until_balanced();
     let producer = &mut cluster.connect(0);
     let read = |consumer| format!("XREADGROUP GROUP g {consumer} COUNT 1 BLOCK 0 STREAMS jobs >");
     run(producer, "XGROUP CREATE jobs g $ MKSTREAM");

@@ -411,6 +411,15 @@ impl Cluster {
         );
     }
 
+    /// Like [`Self::wait_until_healthy`], and until no leadership is left to transfer.
+    pub fn wait_until_balanced(&self) {
+        self.wait_until_healthy();
+        self.wait_until("the preferred nodes lead", |it| {
+            let is_balanced = |shard: &serde_json::Value| shard["leader"] == shard["replicas"][0]["node"];
+            it.status(0)["shards"].as_array().is_some_and(|shards| shards.iter().all(is_balanced))
+        });
+    }
+
     /// Waits until `cluster status` shows that the replicas of a restarted node have caught up.
     pub fn wait_until_caught_up(&self, node: u16) {
         self.wait_until("the restarted node catches up", |cluster| {

@@ -173,7 +173,7 @@ async fn follow(sites: &SimulatedSites<'_>, stage: &Cell<Stage>) -> ScenarioResu
         if stage.get() == Stage::Repaired && is_verified && is_last {
             sites.withholds_commits.set(true);
             let _ = follower.step(sites).await;
-            return Ok(());
+            return ledger::check_order(SECOND_SITE + 1, &sites.bounds_at(copied.time)).await;
         }
     }
 }

@@ -111,7 +111,7 @@ impl ShardClients {
     }
 
     /// Resolves when all that was submitted to the shard before has been sent to its leader.
-    pub(crate) async fn sent(&self, shard: ShardId) {
+    pub async fn sent(&self, shard: ShardId) {
         let passed = self.client(shard).session.intake.barrier();
         // The sender is dropped, and never sends.
         let _ = passed.await;

@@ -89,7 +89,7 @@ fn policy_edits(old: &StreamPolicyState, new: &StreamPolicyState, emit: &mut dyn
 }
 
 /// Whether edits can lead from one group to the other. That may not be so if it was deleted and created again: its consumers'
-/// numbers may have other meanings, and an entry that was released anew must not belong before one that stayed.
+/// numbers may have other meanings, and an entry that was released again must not belong before one that stayed.
 fn continues(old: &Group, new: &Group) -> bool {
     let keeps_name = |(id, consumer): (_, &Consumer)| {
         !old.consumers.contains(id) || old.consumers.get(id).name == consumer.name

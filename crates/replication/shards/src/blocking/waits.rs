@@ -9,7 +9,6 @@ use rivermark_types::{GroupName, NodeId, ShardId, StreamKey};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::client::ShardClients;
 use crate::client::leader_tracker::{LeaderSearch, LeaderTracker};
 use crate::counters::Counters;
 use crate::endpoint::{Registration, WaitCondition, WaitEvent, Wakeup};
@@ -62,10 +61,10 @@ impl Wait {
         self.parked.iter().all(is_at_leader)
     }
 
-    /// For a woken pop that has submitted its command. Tells the leader so, behind that command.
-    pub async fn report_submission(&self, clients: &ShardClients) {
+    /// For a woken pop that has submitted its command. Tells the leader so, once `sent` says that the shard's commands have left.
+    pub async fn report_submission<F: Future<Output = ()>>(&self, sent: impl Fn(ShardId) -> F) {
         for parked in &self.parked {
-            clients.sent(parked.tracker.shard()).await;
+            sent(parked.tracker.shard()).await;
             if let Some(registration) = &parked.registration {
                 registration.submitted();
             }

@@ -177,7 +177,7 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
         {
             tokio::select! {
                 answer = &mut attempt => return answer,
-                () = wait.report_submission(&self.shards.clients) => {}
+                () = wait.report_submission(|shard| self.shards.clients.sent(shard)) => {}
             }
         }
         attempt.await
