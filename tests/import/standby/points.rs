@@ -1,7 +1,10 @@
 //! What the standby costs, and what it holds after faults of the follower and of its own site.
 
+use std::time::Duration;
+
 use rivermark_tests::Cluster;
 
+use super::resync::begin_swap;
 use super::{catch_up, follow, tool};
 use crate::import::client::{Client, wait_until};
 use crate::import::program::import;
@@ -108,4 +111,20 @@ fn keys_that_are_no_longer_selected_are_named_and_deleted_on_request() {
     assert_eq!([target.number("EXISTS old"), target.number("EXISTS new kept")], [0, 2]);
     target.run("SELECT 1");
     assert_eq!(target.number("DBSIZE"), 0);
+}
+
+#[test]
+fn the_regular_comparison_reports_and_repairs_a_copy_that_differs() {
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run("XADD a 1 was a");
+    drop(follow(&source, &target, ""));
+    begin_swap(&mut target);
+    let mut follower = follow(&source, &target, "");
+    // The first comparison begins a minute after the follower's start.
+    std::thread::sleep(Duration::from_secs(45));
+    follower.prints("differed from the source");
+    clusters[1].wait_until("the status shows it", |it| {
+        it.status(0)["findings"].to_string().contains("follower-warning")
+    });
+    wait_until("the copy is repaired", || [target.number("XLEN a"), target.number("DBSIZE")] == [1, 1]);
 }

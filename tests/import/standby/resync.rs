@@ -10,7 +10,7 @@ const QUEUE: &str = "XGROUP CREATE jobs g 0 MKSTREAM; XGROUP SETPOLICY jobs g AC
 const FAIL_BEHIND_VALUE: &str = "SET dead value; XADD jobs 1 job unseen; XREADGROUP GROUP g ann STREAMS jobs >; XNACK jobs g FATAL IDS 1 1";
 
 /// Leaves the standby as a follower of release 0.5 does that dies after the first step of a swap.
-fn begin_swap(target: &mut Client) {
+pub(super) fn begin_swap(target: &mut Client) {
     let info = fields(&target.send("XSTANDBY INFO"));
     let epoch = number(&info["epoch"]).to_string();
     let [address, id, selection, losses] =
