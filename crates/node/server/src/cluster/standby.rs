@@ -32,6 +32,7 @@ use tokio::time::{Instant, sleep};
 
 use self::failure::Failure;
 use crate::cluster::handle::ClusterHandle;
+use crate::cluster::health::ClusterHealth;
 use crate::cluster::reply::{internal, reply_error};
 use crate::cluster::shards::Shards;
 
@@ -44,9 +45,16 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub async fn execute(
     cluster: &ClusterHandle,
     shards: &Shards,
+    health: &dyn ClusterHealth,
     request: StandbyRequest,
 ) -> Result<Frame, ReplyError> {
     let now = cluster.raft.now();
+    if request == (StandbyRequest::Promote { is_forced: false })
+        && cluster.topology().standby().is_read_only()
+        && !health.times_ahead().await.is_empty()
+    {
+        return Err(ReplyError::StandbyTimeAhead);
+    }
     match request {
         StandbyRequest::Changes(after) => changes(shards, &after, now).await,
         StandbyRequest::Follow { follower, seen_epoch, address, cluster_id, selection, losses } => {

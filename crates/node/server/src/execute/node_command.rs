@@ -21,7 +21,6 @@ use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
 use crate::process::shutdown_request::{LeadershipTransfer, ShutdownRequest};
 use crate::process::version::VERSION;
-use rivermark_protocol::commands::parsed::StandbyRequest;
 
 /// So that a limit holds for the commands that follow its CONFIG SET.
 async fn enforce_changed_limits(node: &Node, pairs: &[(Bytes, Bytes)]) {
@@ -56,13 +55,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::ConfigRewrite => config_command::rewrite(config).await,
         NodeCommand::Info(sections) => Ok(info::execute(node, &sections).await),
         NodeCommand::Standby(request) => {
-            if *request == (StandbyRequest::Promote { is_forced: false })
-                && node.cluster.topology().standby().is_read_only()
-                && !node.health.times_ahead().await.is_empty()
-            {
-                return ReplyError::StandbyTimeAhead.into();
-            }
-            Box::pin(standby::execute(&node.cluster, &node.shards, *request)).await
+            Box::pin(standby::execute(&node.cluster, &node.shards, &*node.health, *request)).await
         }
         NodeCommand::FollowerRename { rename, follower } => {
             return Box::pin(moves::rename_for_follower(node, *rename, follower)).await;

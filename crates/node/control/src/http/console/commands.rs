@@ -21,7 +21,7 @@ pub(super) async fn run(node: &Node, spec: &CommandSpec, parsed: Parsed) -> Resu
         }
         Parsed::Node(NodeCommand::Queue(request)) => queue::execute(node, request).await.map(number),
         Parsed::Node(NodeCommand::Standby(request)) => {
-            standby::execute(&node.cluster, &node.shards, *request).await.map(number)
+            standby::execute(&node.cluster, &node.shards, &*node.health, *request).await.map(number)
         }
         Parsed::Node(NodeCommand::Acl(AclCommand::SetUser(change))) => {
             acl::change_user(node, &change).await.map(|()| 1)
