@@ -418,10 +418,14 @@ impl ClusterHealth for HealthMonitor {
 
     /// The shards whose time is ahead, each with the milliseconds. It polls the nodes only if the last check has found any.
     fn times_ahead(&self) -> BoxFuture<'_, BTreeMap<ShardId, u64>> {
+        if !self.was_time_ahead.load(Relaxed) {
+            return Box::pin(std::future::ready(BTreeMap::new()));
+        }
+        self.poll_times_ahead()
+    }
+
+    fn poll_times_ahead(&self) -> BoxFuture<'_, BTreeMap<ShardId, u64>> {
         Box::pin(async move {
-            if !self.was_time_ahead.load(Relaxed) {
-                return BTreeMap::new();
-            }
             let shards = self.cluster_status().await.shards.into_iter();
             shards
                 .map(|shard| (ShardId::new(shard.id), shard.time_ahead_ms))

@@ -14,6 +14,8 @@ pub trait ClusterHealth: Send + Sync {
     fn password_conflict(&self, is_open: bool) -> BoxFuture<'_, Option<String>>;
     /// The shards whose time is ahead, each with the milliseconds.
     fn times_ahead(&self) -> BoxFuture<'_, BTreeMap<ShardId, u64>>;
+    /// Like [`Self::times_ahead`], but does not rely on the last check.
+    fn poll_times_ahead(&self) -> BoxFuture<'_, BTreeMap<ShardId, u64>>;
     /// `None` if the node does not respond in time.
     fn storage_of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'_, Option<StorageStatus>>;
     /// Looks for clients that expect what the node does not do, without waiting for the next check.

@@ -51,7 +51,7 @@ pub async fn execute(
     let now = cluster.raft.now();
     if request == (StandbyRequest::Promote { is_forced: false })
         && cluster.topology().standby().is_read_only()
-        && !health.times_ahead().await.is_empty()
+        && !health.poll_times_ahead().await.is_empty()
     {
         return Err(ReplyError::StandbyTimeAhead);
     }

@@ -94,6 +94,7 @@ fn failure(error: ReplyError) -> Failure {
         | ReplyError::NoDeadLetter
         | ReplyError::NotStandby
         | ReplyError::CopyIncomplete
+        | ReplyError::StandbyTimeAhead
         | ReplyError::ReadOnly
         | ReplyError::RedriveRefused(_)
         | ReplyError::AclModifier(..)
