@@ -127,7 +127,7 @@ def follow(terminal: Terminal, block: str, ids: dict[str, str], eventually: tupl
 
     They must change nothing until their output is the expected one.
     """
-    for command, shown in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE):
+    for command, shown in re.findall(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE):
         if command.startswith("rivermark dev"):
             _, output = terminal.start_cluster(command)
             assert matches(terminal.localize(shown), output, ids), output
