@@ -52,8 +52,8 @@ impl Leader {
         let machine = Machine::new(Default::default());
         let mut leader = Self { machine, runner, clock_us, kill_switch, kill_at_us, refusals };
         leader.commit(&[Command::Version(versions::LONG_SCRIPTS)]);
-        // The machine gets a position.
-        leader.commit(&[call("")]);
+        // A leader proposes its shard's first script without running it. That batch is void, and gives the machine a position.
+        assert_eq!(leader.apply(&payload_of(&[call("")])), None);
         let fill = format!("for i = 1, {jobs} do redis.call('RPUSH', 'due', string.rep('j', 1000)) end");
         assert!(leader.run_with(&fill, |call| call.limits = CAPS).is_ok());
         leader
@@ -64,9 +64,7 @@ impl Leader {
         let earlier: Vec<_> =
             in_flight.iter().map(|it| InFlight { payload: (*it).clone(), summary: None }).collect();
         let machine = self.machine.fork_behind(&earlier, &NoBlobs).unwrap();
-        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-        commands.iter().for_each(|command| part.push(command));
-        let sent = Batch { stamp: UnixMillis::new(1000).into(), parts: vec![part.finish()] }.encode();
+        let sent = payload_of(commands);
         self.runner.evaluate(&*machine, &sent, &Unreadable::default(), &NoBlobs, &self.kill_switch).unwrap()
     }
 
@@ -101,6 +99,12 @@ impl Leader {
     fn causes(&self) -> Vec<Cause> {
         self.refusals.lock().unwrap().iter().map(|refusal| refusal.cause).collect()
     }
+}
+
+fn payload_of(commands: &[Command]) -> Bytes {
+    let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+    commands.iter().for_each(|command| part.push(command));
+    Batch { stamp: UnixMillis::new(1000).into(), parts: vec![part.finish()] }.encode()
 }
 
 /// The source stands in for its hash.
