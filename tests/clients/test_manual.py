@@ -54,8 +54,7 @@ def test_work_queues(terminal: Terminal) -> None:
     follow(terminal, example, {}, ())
     [(_, idempotent_writes)] = blocks("docs/clients.md#Idempotent writes", "sh")
     terminal.run(idempotent_writes)
-    diagram, *examples = blocks("docs/queues.md")
-    assert [diagram] == blocks("docs/queues.md#The states of a job", "text")
+    examples = blocks("docs/queues.md")
     for language, block in examples:
         if language == "python":
             (terminal.directory / "worker.py").write_text(terminal.localize(block))

@@ -24,11 +24,11 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     (
         "xadd",
         "An entry larger than 16 MiB is refused, because it must reach the followers within an election \
-         timeout. With a DELAY-FIELD, an entry can be [delayed](queues.md).",
+         timeout. With a DELAY-FIELD, an entry can be [delayed](policies.md#delayed-entries).",
     ),
     (
         "xcfgset",
-        "RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD, GAP-ERROR and FULL-ERROR are Rivermark's own: see [queues](queues.md).",
+        "RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD, GAP-ERROR and FULL-ERROR are Rivermark's own: see [policies](policies.md).",
     ),
     ("xclaim", ARGUMENTS_FIRST),
     ("xdefault|del", OWN),
@@ -59,7 +59,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("xinfo|identity", OWN),
     ("xinfo|policy", OWN),
     ("xdel", "Like XACK."),
-    ("xnack", "DELAY and REASON are Rivermark's own: see [queues](queues.md#failures)."),
+    ("xnack", "DELAY and REASON are Rivermark's own: see [policies](policies.md#failures)."),
     (
         "xrange",
         "A range of more than 256 MiB is refused, not truncated: use COUNT. DELAYED is Rivermark's own.",
