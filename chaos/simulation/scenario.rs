@@ -4,6 +4,7 @@
 //! healthy again, so that later faults can tell which losses a shard tolerates.
 
 mod addresses;
+mod archive;
 mod changes;
 mod client;
 mod clocks;
@@ -16,6 +17,7 @@ mod goal;
 mod hidden_damage;
 mod history;
 mod lagging;
+mod ledger;
 mod migration;
 mod outage;
 mod power_cuts;
@@ -78,6 +80,7 @@ pub enum Scenario {
     Standby,
     Functions,
     TwoSites,
+    Archive,
 }
 
 impl Scenario {
@@ -126,7 +129,7 @@ impl Scenario {
             Self::HiddenDamage | Self::RecoveryWithHiddenDamage => {
                 ClusterSpec { nodes: 3, replication: 3, history: spec.history.cold(), ..spec }
             }
-            Self::TwoSites => ClusterSpec { shards: spec.shards.max(2), ..spec },
+            Self::TwoSites | Self::Archive => ClusterSpec { shards: spec.shards.max(2), ..spec },
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
             Self::DeadNodes => ClusterSpec { nodes: 5, replication: 3, shards: spec.shards.max(2), ..spec },
@@ -157,6 +160,7 @@ impl Scenario {
                 | Self::Standby
                 | Self::Functions
                 | Self::TwoSites
+                | Self::Archive
         )
     }
 
@@ -193,6 +197,7 @@ impl Scenario {
             Self::Standby => standby::follow_and_promote(world),
             Self::Functions => functions::flush_and_restore(world),
             Self::TwoSites => two_sites::follow_and_promote(world, spec),
+            Self::Archive => archive::archive_and_restore(world, spec),
             Self::Upgrade => upgrade::replace_each_node(world),
             Self::OldCluster => upgrade::replace_all_nodes(world),
         }?;

@@ -8,6 +8,7 @@ use rivermark_tests::cluster::binary;
 use rivermark_tests::ports::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::backup::archiver::Archiver;
 use crate::backup::contents::{EVERYTHING, add_noise};
 use crate::backup::operator::{Operator, ends, send};
 use crate::backup::seaweedfs::{SECRET, SeaweedFs};
@@ -55,6 +56,7 @@ fn backups_go_to_seaweedfs_and_back() {
     signals_abort_the_upload(&setup);
     a_chain_is_written_verified_and_restored(&setup);
     damage_is_found(&setup);
+    an_archive_outlasts_a_store_that_hangs(&setup);
     an_object_is_kept_even_if_it_cannot_be_read(&setup);
     setup.cluster.kill_all();
     setup.ends("backup s3://backups/failed", 1, "");
@@ -62,6 +64,42 @@ fn backups_go_to_seaweedfs_and_back() {
     let directory = setup.cluster.data().join("node-1");
     setup.ends(&format!("backup --folder {} s3://backups/rescued", directory.display()), 0, "7 streams");
     setup.ends("backup --verify s3://backups/rescued", 0, "OK: 7 streams");
+}
+
+fn an_archive_outlasts_a_store_that_hangs(setup: &Setup) {
+    let Setup { store, cluster, .. } = setup;
+    setup.ends("backup --follow s3://missing/prod", 1, "the bucket does not exist");
+    let unused = "/backups/prod/00000001-00000000-0000000000000001.part";
+    store.request("PUT", unused, b"left by an attempt that has failed");
+    let follow = || Archiver::start(setup.command("backup --follow s3://backups/prod/ --every 500ms"));
+    let archiver = follow();
+    archiver.catch_up(cluster);
+    store.signal(Signal::STOP);
+    send(cluster, "SET during-outage 1");
+    cluster
+        .wait_until("the archive ages", |cluster| cluster.metric(0, "rivermark_archive_age_seconds") > 5.0);
+    store.signal(Signal::CONT);
+    archiver.catch_up(cluster);
+    archiver.stop();
+    send(cluster, "DEL during-outage");
+    setup.ends("backup --list s3://backups/prod", 0, "points from");
+    let with_temporary_files = |line| {
+        let mut command = setup.command(line);
+        command.env_remove("TMPDIR");
+        command
+    };
+    ends(&mut with_temporary_files("backup --verify s3://backups/prod"), 0, "OK: 1 value and");
+    setup.ends("restore --archive s3://backups/prod --merge", 1, "set TMPDIR");
+    ends(
+        &mut with_temporary_files("restore --archive s3://backups/prod --match during-* --merge"),
+        0,
+        "restored 1 value",
+    );
+    send(cluster, "DEL during-outage");
+    let archiver = follow();
+    cluster.wait_until("the unused file is deleted", |_| store.try_request("GET", unused, &[]).is_none());
+    archiver.stop();
+    setup.ends("backup --forget-archive", 0, "");
 }
 
 fn a_chain_is_written_verified_and_restored(setup: &Setup) {

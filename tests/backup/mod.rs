@@ -1,5 +1,7 @@
 //! `rivermark backup` and `rivermark restore` with real clusters.
 
+mod archive;
+mod archiver;
 mod benchmark;
 mod bucket;
 mod compare;

@@ -7,6 +7,7 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use rivermark_tests::ports::free_ports;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -88,6 +89,10 @@ impl SeaweedFs {
             assert!(Instant::now() < deadline, "{method} {path} failed:\n{log}");
             std::thread::sleep(Duration::from_millis(100));
         }
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process), signal).expect("the server runs");
     }
 
     pub fn has_upload(&self, bucket: &str) -> bool {

@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from urllib.parse import parse_qs, parse_qsl, quote, urlencode, urlsplit
+from urllib.parse import parse_qs, parse_qsl, quote, unquote, urlencode, urlsplit
 
 import pytest
 import redis
@@ -146,6 +146,69 @@ def test_a_strict_store_with_a_self_signed_certificate(tmp_path: Path) -> None:
     assert len(StrictStore.parts) == 3
     (tmp_path / "object").write_bytes(b"".join(part for _, part in sorted(StrictStore.parts.items())))
     subprocess.run([BINARY, "backup", "--verify", tmp_path / "object"], check=True)
+
+
+class StrictObjects(StrictStore):
+    """Whole objects. It takes only conditional writes with checksums, and loses the answer to each that succeeds."""
+
+    objects: dict[str, bytes]
+
+    def do_GET(self) -> None:
+        url = urlsplit(self.path)
+        if "list-type" in url.query:
+            prefix = parse_qs(url.query)["prefix"][0]
+            row = "<Contents><Key>{}</Key><Size>{}</Size><LastModified>2027-01-01T00:00:00Z</LastModified></Contents>"
+            found = {key: body for key, body in self.objects.copy().items() if key.startswith(prefix)}
+            rows = "".join(row.format(key, len(body)) for key, body in found.items())
+            return self.respond(200, f"<ListBucketResult>{rows}</ListBucketResult>")
+        if (body := self.objects.get(self.key())) is None:
+            return super().do_GET()
+        part = body[: int(self.headers["Range"].removeprefix("bytes=0-")) + 1]
+        self.send_response(206)
+        self.send_header("Content-Length", str(len(part)))
+        self.send_header("Content-Range", f"bytes 0-{len(part) - 1}/{len(body)}")
+        self.end_headers()
+        self.wfile.write(part)
+        return None
+
+    def do_PUT(self) -> None:
+        checksum = base64.b64encode(hashlib.md5(self.body).digest()).decode()
+        if self.headers["Content-MD5"] != checksum or self.headers["If-None-Match"] != "*":
+            return self.respond(400, "<Error><Code>InvalidRequest</Code></Error>")
+        if self.key() in self.objects:
+            return self.respond(412, "<Error><Code>PreconditionFailed</Code></Error>")
+        self.objects[self.key()] = self.body
+        return self.respond(500, "<Error><Code>InternalError</Code></Error>")
+
+    def key(self) -> str:
+        return unquote(urlsplit(self.path).path).removeprefix("/backups/")
+
+
+@pytest.mark.timeout(180)
+def test_an_archive_in_a_strict_store_that_loses_answers(tmp_path: Path) -> None:
+    StrictObjects.objects = {}
+    location = "s3://backups/größe 1"
+    with (
+        http.server.ThreadingHTTPServer(("127.0.0.1", 0), StrictObjects) as store,
+        node_with(5, tmp_path, free_base_port()) as backup,
+    ):
+        threading.Thread(target=store.serve_forever, daemon=True).start()
+        environment = {
+            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{store.server_port}",
+            "AWS_ACCESS_KEY_ID": "id",
+            "AWS_SECRET_ACCESS_KEY": "secret",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "AWS_MAX_ATTEMPTS": "2",
+        }
+        follow = [*backup, "--follow", location]
+        with subprocess.Popen(follow, env=environment, stdout=subprocess.PIPE, text=True) as archiver:
+            try:
+                assert any("the archive is complete" in line for line in archiver.stdout or [])
+            finally:
+                archiver.kill()
+        result = subprocess.run([*backup, "--verify", location], env=environment, capture_output=True, text=True)
+        assert result.returncode == 0 and "OK: 4 streams with 20 entries" in result.stdout, result.stderr
+        store.shutdown()
 
 
 def forward_slowly(source: socket.socket, sink: socket.socket) -> None:

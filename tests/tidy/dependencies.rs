@@ -90,7 +90,7 @@ const MAP: &[(&str, &[&str])] = &[
         "backup",
         &[
             "audit", "types", "input", "commands", "stream", "cluster", "fs", "wire", "raft", "output",
-            "inspect",
+            "inspect", "standby",
         ],
     ),
     ("import", &["output", "commands", "dial", "input", "inspect", "protocol", "rdb", "standby", "types"]),

@@ -1,7 +1,6 @@
 //! The scenario in which the real follower copies the cluster to a second one, while both have random faults and are resharded.
 //! The standby is then promoted, and must be the source at one instant.
 
-mod ledger;
 mod sites;
 
 use std::cell::{Cell, RefCell};
@@ -11,16 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_cluster::{Command, GoalChange};
-use rivermark_commands::point::{Selection, Setback};
+use rivermark_commands::point::{PointError, Selection};
 use rivermark_raft::AdminClient;
 use rivermark_standby::{Failure, Follower, Options};
 use rivermark_tests::Reply;
 use rivermark_types::{NodeId, UnixMillis};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::ledger::Ledger;
 use self::sites::SimulatedSites;
 use super::client::retry;
+use super::ledger::{self, Ledger};
 use super::{ScenarioResult, expect, wait};
 use crate::cluster::{ClusterSpec, Machine, RPC_PORT, SECOND_SITE, host, latest_topology, name};
 use crate::features::Feature;
@@ -150,7 +149,7 @@ async fn follow(sites: &SimulatedSites<'_>, stage: &Cell<Stage>) -> ScenarioResu
         let limit = if is_killed { Duration::from_millis(rand::random_range(0..400)) } else { TIMEOUT };
         let copied = match timeout(limit, follower.step(sites)).await {
             Ok(Ok(copied)) => copied,
-            Ok(Err(Failure::Setback(Setback::Mismatch))) => {
+            Ok(Err(Failure::Point(PointError::Mismatch))) => {
                 return Err("the edits do not fit the copy".to_owned());
             }
             Ok(Err(_)) => continue,

@@ -12,10 +12,10 @@ use rivermark_types::UnixMillis;
 use tokio::time::sleep;
 
 use super::STANDBY_NODES;
-use super::ledger::Ledger;
 use crate::clients::connect;
 use crate::cluster::SECOND_SITE;
 use crate::scenario::client::RETRY_PAUSE;
+use crate::scenario::ledger::Ledger;
 use crate::scenario::standby::{field, integer};
 
 pub(super) struct SimulatedSites<'a> {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
 
+use crate::archive::ArchiveChange;
 use crate::colocation::Colocation;
 use crate::goal::{ConfiguredGoal, GoalChange, GoalRequest, Step};
 use crate::recovery::record::Recovery;
@@ -122,6 +123,8 @@ pub enum Command {
     RemoveLibrary(String),
     /// Needs `versions::STANDBY`.
     Standby(StandbyChange),
+    /// Changes no topology. Needs `versions::POINTS`.
+    Archive(ArchiveChange),
 }
 
 impl Command {
@@ -161,6 +164,7 @@ impl Command {
             | Self::AddLibraries(_)
             | Self::RemoveLibrary(_) => versions::SCRIPTS,
             Self::Standby(change) => change.version(),
+            Self::Archive(_) => versions::POINTS,
             Self::RequestGoal(_) => versions::GUARDED_GOALS,
             Self::ResetTime(_) => versions::TIME_RESET,
             Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),

@@ -13,6 +13,7 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::{FunctionInfo, Script, ScriptFlags};
 use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis};
 
+use crate::archive::{ArchiveChange, ArchiveProgress};
 use crate::codec::{
     Content, DecodeError, Decoded, Fields, Input, UnknownFields, Variants, converted, encode, members,
     message, numbered, one, optional, repeated, unless_default, variants, write_field,
@@ -109,18 +110,26 @@ impl User {
     }
 }
 
-pub(crate) fn encode_snapshot(topology: &Topology, scripts: &ScriptCache, progress: &CopyProgress) -> Bytes {
+pub(crate) fn encode_snapshot(
+    topology: &Topology,
+    scripts: &ScriptCache,
+    progress: &CopyProgress,
+    archive: &Option<ArchiveProgress>,
+) -> Bytes {
     encode(|out| {
         one::write(out, 1, topology);
         unless_default::write(out, 2, scripts);
         unless_default::write(out, 3, progress);
+        optional::write(out, 4, archive);
     })
 }
 
-pub(crate) fn decode_snapshot(bytes: &[u8]) -> Decoded<(Topology, ScriptCache, CopyProgress)> {
+pub(crate) fn decode_snapshot(
+    bytes: &[u8],
+) -> Decoded<(Topology, ScriptCache, CopyProgress, Option<ArchiveProgress>)> {
     let input = Input::new(bytes, UnknownFields::Refuse)?;
-    members!(read input "snapshot" { 1 => topology: one, 2 => scripts: unless_default, 3 => progress: unless_default });
-    Ok((topology, scripts, progress))
+    members!(read input "snapshot" { 1 => topology: one, 2 => scripts: unless_default, 3 => progress: unless_default, 4 => archive: optional });
+    Ok((topology, scripts, progress, archive))
 }
 
 converted! {
@@ -185,6 +194,7 @@ variants! {
     36 => AddLibraries(change) as change,
     37 => RemoveLibrary(name) as name,
     38 => Standby(change) as change,
+    39 => Archive(change) as change,
 }
 
 message! {
@@ -292,6 +302,7 @@ variants! {
     43 => ScriptCacheFull {},
     44 => LibraryRefused { 5 => reason: one },
     45 => Standby(refusal) as { 6 => refusal: one },
+    46 => OtherArchiver { 5 => location: one, 6 => reported_at: one },
 }
 
 message! {
@@ -474,6 +485,12 @@ variants! { "standby change", StandbyChange:
     6 => Heartbeat { 1 => follower: one, 2 => now: one, 3 => problem: one, 4 => cursor: one, 5 => warning: one },
     7 => Commit { 1 => follower: one, 2 => point: one, 3 => complete_at: one, 4 => lag_ms: one, 5 => now: one, 6 => completion: one },
 }
+
+message! { "archive", ArchiveProgress {
+    1 => archiver: one, 2 => is_stopped: one, 3 => location: one, 4 => interval_ms: one, 5 => reported_at: one,
+    6 => complete_at: optional, 7 => lag_ms: one, 8 => problem: one, 9 => warning: one
+} }
+variants! { "archive change", ArchiveChange: 1 => Report { 1 => progress: one, 2 => replaces: optional }, 2 => Forget {}, }
 
 impl Content for ScriptCache {
     fn write(&self, out: &mut Vec<u8>) {

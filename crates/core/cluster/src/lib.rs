@@ -9,6 +9,7 @@
 //! leaders and data with it. [`planner`] decides how that state changes on the way to an operator's [`goal`].
 
 pub mod address;
+pub mod archive;
 mod assignment;
 mod codec;
 mod colocation;

@@ -14,6 +14,7 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::limits::{DEFAULT_POLICIES_MAX, NODES_MAX, SHARD_REPLICAS_MAX, ZONE_BYTES_MAX};
 use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis, versions};
 
+use crate::archive::ArchiveProgress;
 use crate::assignment::initial_topology;
 use crate::codec::DecodeError;
 use crate::colocation::Colocation;
@@ -54,6 +55,7 @@ pub struct Machine {
     topology: Arc<Topology>,
     scripts: Arc<ScriptCache>,
     progress: CopyProgress,
+    archive: Option<ArchiveProgress>,
 }
 
 impl Machine {
@@ -77,6 +79,10 @@ impl Machine {
 
     pub fn copy_progress(&self) -> &CopyProgress {
         &self.progress
+    }
+
+    pub fn archive(&self) -> Option<&ArchiveProgress> {
+        self.archive.as_ref()
     }
 
     /// The outcome of a command that clients repeat often, if it would change nothing. It then need not enter the log.
@@ -108,7 +114,7 @@ impl Machine {
 
     /// Encodes the whole state. Equal machines give equal bytes.
     pub fn snapshot(&self) -> Bytes {
-        encoding::encode_snapshot(&self.topology, &self.scripts, &self.progress)
+        encoding::encode_snapshot(&self.topology, &self.scripts, &self.progress, &self.archive)
     }
 
     /// Restores the machine from a snapshot.
@@ -116,8 +122,8 @@ impl Machine {
     /// # Errors
     /// The bytes are not a snapshot, have a newer format, or describe a state that no machine can reach.
     pub fn restore(snapshot: &[u8]) -> Result<Self, DecodeError> {
-        let (topology, scripts, progress) = encoding::decode_snapshot(snapshot)?;
-        Ok(Self { topology: Arc::new(topology), scripts: Arc::new(scripts), progress })
+        let (topology, scripts, progress, archive) = encoding::decode_snapshot(snapshot)?;
+        Ok(Self { topology: Arc::new(topology), scripts: Arc::new(scripts), progress, archive })
     }
 
     /// A checksum of the whole state. It is equal on all replicas that applied the same log.
@@ -152,6 +158,10 @@ impl Machine {
             }
             Command::FindScript(_) => Ok(Change::None),
             Command::Standby(change) => self.change_standby(change),
+            Command::Archive(change) => {
+                self.archive = change.apply(self.archive.as_ref())?;
+                Ok(Change::None)
+            }
             Command::FlushScripts => Ok(self.flush_scripts()),
             Command::AddLibraries(change) => {
                 let libraries = change.apply_to(&self.topology.libraries);

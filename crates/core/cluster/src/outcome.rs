@@ -3,7 +3,7 @@
 use rivermark_types::limits::{
     NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX, USER_BYTES_MAX, USERS_BYTES_MAX, ZONE_BYTES_MAX,
 };
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use crate::scripts::CachedScript;
 use crate::standby::{CopyProgress, StandbyRefusal};
@@ -152,6 +152,8 @@ pub enum Rejection {
     LibraryRefused { reason: String },
     #[error(transparent)]
     Standby(StandbyRefusal),
+    #[error("another archiver is writing to {location}")]
+    OtherArchiver { location: String, reported_at: UnixMillis },
 }
 
 /// Why a goal must be forced.

@@ -7,6 +7,7 @@ use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey, StreamUid}
 
 use crate::codec::{wire_enum, wire_struct};
 use crate::command::{Fragment, MessageId};
+use crate::outcome::Losses;
 
 /// The answer to each is an encoded [`Answer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,12 +30,12 @@ pub enum Answer {
     Taken(TakenShard),
     Completion(Vec<Fragment>),
     Page(Page),
-    Failed(Setback),
+    Failed(PointError),
 }
 
 /// Why a step of copying has not succeeded. None of these ends a follower.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Setback {
+pub enum PointError {
     #[error("the page is not ready yet")]
     Pending,
     #[error(
@@ -73,6 +74,7 @@ pub struct TakenShard {
     /// Dead letters that have no receiver yet, each with the slot of its stream.
     pub held: Vec<(Slot, Bytes)>,
     pub has_queued_parts: bool,
+    pub losses: Losses,
 }
 
 /// What a shard knows of the point that the standby has.
@@ -126,6 +128,8 @@ pub enum ReadTask {
     List { keys: KeyRange, count_max: u32 },
     /// The edits that create a key as it is now.
     Export(StreamKey),
+    /// Like `List`, for the keys as they were at a point.
+    ListPoint { point: u64, keys: KeyRange, count_max: u32 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,9 +174,9 @@ wire_enum! {
         2 => Keep { point },
     }
 }
-wire_enum! { Answer { 0 => Done, 1 => Taken(shard), 2 => Completion(fragments), 3 => Page(page), 4 => Failed(setback) } }
+wire_enum! { Answer { 0 => Done, 1 => Taken(shard), 2 => Completion(fragments), 3 => Page(page), 4 => Failed(error) } }
 wire_enum! {
-    Setback {
+    PointError {
         0 => Pending, 1 => PauseEnded, 2 => KeyInTransit, 3 => Migrating, 4 => CompletionTooLarge, 5 => PointGone,
         6 => Unreadable(key), 7 => Mismatch, 8 => Full, 9 => CompletionUnreadable,
     }
@@ -184,11 +188,12 @@ wire_enum! {
         1 => Compare { point, keys, listed, defers_arrivals },
         2 => List { keys, count_max },
         3 => Export(key),
+        4 => ListPoint { point, keys, count_max },
     }
 }
 wire_enum! { KeyRange { 0 => One(key), 1 => Between(first, last) } }
 wire_struct! {
-    TakenShard { slot_epoch, slots, base, stored_bytes, outgoing, held, has_queued_parts }
+    TakenShard { slot_epoch, slots, base, stored_bytes, outgoing, held, has_queued_parts, losses }
     Selection { patterns, excluded, databases }
     ReadRequest { reading, page, shard, selection, task }
     KeySummary { key, uid, state, spans }

@@ -16,7 +16,8 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use rivermark_commands::Blobs;
 use rivermark_commands::command::{Fragment, MessageId};
-use rivermark_commands::point::{KeyRange, KeySummary, Page, Selection, Setback};
+use rivermark_commands::outcome::Losses;
+use rivermark_commands::point::{KeyRange, KeySummary, Page, PointError, Selection};
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMPLETION_BYTES_MAX};
 use rivermark_types::{KeyPosition, StreamKey};
 
@@ -103,7 +104,7 @@ impl Delta {
     ///
     /// # Errors
     /// Some entries cannot be read.
-    pub fn next_page(&mut self, blobs: &dyn Blobs) -> Result<(Page, bool), Setback> {
+    pub fn next_page(&mut self, blobs: &dyn Blobs) -> Result<(Page, bool), PointError> {
         let mut page = Page::default();
         let mut bytes = 0;
         while bytes < self.page_bytes {
@@ -127,7 +128,7 @@ impl Delta {
     }
 
     /// Takes the first key out of `keys` after its last step.
-    fn write_step(&mut self, key: &StreamKey, page: &mut Page, blobs: &dyn Blobs) -> Result<(), Setback> {
+    fn write_step(&mut self, key: &StreamKey, page: &mut Page, blobs: &dyn Blobs) -> Result<(), PointError> {
         let (old, new) = (self.old.get(key), self.new.object(key));
         if self.begun.is_none() {
             let is_skipped = !self.selection.contains(key) || self.note_rename(key, old, new, page);
@@ -139,7 +140,7 @@ impl Delta {
         let mut edits = self.begun.take().unwrap_or_default();
         let mut out = EditWriter::default();
         let is_last = edits.write_step((key, old, new), &mut out, self.page_bytes, blobs);
-        if is_last.map_err(|_| Setback::Unreadable(key.clone()))? {
+        if is_last.map_err(|_| PointError::Unreadable(key.clone()))? {
             self.keys.pop_front();
         } else {
             self.begun = Some(edits);
@@ -191,7 +192,7 @@ pub fn list(
     selection: &Selection,
     count_max: usize,
     blobs: &dyn Blobs,
-) -> Result<Page, Setback> {
+) -> Result<Page, PointError> {
     let (keys, listed_up_to) = match range {
         KeyRange::One(key) => (vec![key.clone()], None),
         KeyRange::Between(first, last) => keys_between(&machine.keyspace, *first, *last, count_max),
@@ -206,7 +207,7 @@ pub fn list(
         }
         let Some(object) = machine.keyspace.object(&key) else { continue };
         let summary =
-            summary::summarize(&key, object, blobs).map_err(|_| Setback::Unreadable(key.clone()))?;
+            summary::summarize(&key, object, blobs).map_err(|_| PointError::Unreadable(key.clone()))?;
         bytes += key.name().len() + (1 + summary.spans.len()) * SUMMARY_BYTES;
         page.listed.push(summary);
     }
@@ -243,6 +244,10 @@ impl Machine {
         self.keyspace.is_clone_of(&earlier.keyspace)
     }
 
+    pub fn losses(&self) -> &Losses {
+        &self.keyspace.losses
+    }
+
     /// Whether parts of transactions wait here for earlier messages.
     pub fn has_queued_parts(&self) -> bool {
         self.cross_shard.inbox.has_queued()
@@ -257,19 +262,21 @@ impl Machine {
         incoming: Vec<(MessageId, Bytes)>,
         selection: Selection,
         blobs: &dyn Blobs,
-    ) -> Result<Vec<Fragment>, Setback> {
+    ) -> Result<Vec<Fragment>, PointError> {
         let incoming = incoming.into_iter().map(|(id, part)| (id, OutboxMessage::Part(part))).collect();
         let mut completed = self.clone();
         completed.keyspace.is_scratch = true;
         // The shard itself cannot apply them either until it has repaired the entries.
-        completed.receive_all(self.last_stamp, incoming, blobs).map_err(|_| Setback::CompletionUnreadable)?;
+        completed
+            .receive_all(self.last_stamp, incoming, blobs)
+            .map_err(|_| PointError::CompletionUnreadable)?;
         let mut delta = Delta::since(self, &completed, selection).deferring_arrivals(false);
         let mut fragments = Vec::new();
         loop {
             let (mut page, is_last) = delta.next_page(blobs)?;
             fragments.append(&mut page.fragments);
             if fragments.iter().map(Fragment::bytes).sum::<usize>() > COMPLETION_BYTES_MAX {
-                return Err(Setback::CompletionTooLarge);
+                return Err(PointError::CompletionTooLarge);
             }
             if is_last {
                 return Ok(fragments);

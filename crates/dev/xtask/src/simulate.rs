@@ -53,6 +53,8 @@ const RUNS: [(&str, &[&str]); 7] = [
             "871:functions+reshard",
             "880:two-sites+scripts",
             "881:two-sites+queues+reshard",
+            "890:archive+scripts",
+            "891:archive+queues+reshard",
         ],
     ),
     (
@@ -116,7 +118,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 69] = [
+const MUTANTS: [(&str, &str, &str); 71] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -173,6 +175,8 @@ const MUTANTS: [(&str, &str, &str); 69] = [
     ("take-point-without-pause", "880", "two-sites"),
     ("promote-without-completion", "880", "two-sites"),
     ("show-before-commit", "880", "two-sites"),
+    ("archive-comparison-as-changes", "890", "archive"),
+    ("restore-without-completion", "890", "archive"),
     ("trust-own-clock", "800", "wrong-clocks"),
     ("ignore-heartbeat-delay", "800", "wrong-clocks"),
     ("drop-unverified", "816", "hidden-damage+backups+relaxed"),
@@ -208,7 +212,7 @@ pub struct SimulateArguments {
     /// With --seed: what the nodes log, as a tracing filter.
     #[arg(long, requires = "seed")]
     log: Option<String>,
-    /// Break the product on purpose, and search until a seed finds it. docs/contributing/simulation.md has the names.
+    /// Break the product on purpose, and search until a seed finds it. crates/replication/tasks/src/mutants.rs has the names.
     #[arg(long)]
     mutant: Option<String>,
     /// Optimise the simulation like the program in the packages. The build is slow, but pays off for thousands of seeds.

@@ -22,7 +22,6 @@ mod lost_writes;
 mod manual;
 mod operate;
 mod policy;
-mod position;
 mod process;
 mod promote;
 mod secret;

@@ -2,6 +2,7 @@
 
 mod absences;
 mod advice;
+pub(crate) mod archive;
 mod assembly;
 pub(crate) mod certificates;
 pub mod checks;

@@ -147,6 +147,10 @@ pub enum Mutant {
     PromoteWithoutCompletion,
     /// A standby's shards show what is staged before its point is committed.
     ShowBeforeCommit,
+    /// An archiver stores the result of a comparison as if it were the changes since its last point.
+    ArchiveComparisonAsChanges,
+    /// A restore from an archive leaves out the writes that were in transit between shards.
+    RestoreWithoutCompletion,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

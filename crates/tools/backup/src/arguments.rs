@@ -2,9 +2,11 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use rivermark_input::{ConnectionArguments, duration};
+use rivermark_inspect::Position;
 
 const BACKUP_EXAMPLES: &str = "\
 Examples:
@@ -13,6 +15,8 @@ Examples:
   rivermark backup s3://backups/sunday.backup
   rivermark backup --into-directory /backups --keep-days 14
   rivermark backup --verify sunday.backup monday.backup
+  rivermark backup --follow s3://backups/prod --every 10s --keep-days 14
+  rivermark backup --list s3://backups/prod
   rivermark backup --folder /var/lib/rivermark rescued.backup";
 
 const RESTORE_EXAMPLES: &str = "\
@@ -23,23 +27,42 @@ Examples:
   rivermark restore --match 'orders:*' --into restored: sunday.backup
   rivermark restore --no-retention --into old: january.backup
   rivermark restore --skip-existing sunday.backup
-  rivermark restore --merge --dry-run --match orders sunday.backup";
+  rivermark restore --merge --dry-run --match orders sunday.backup
+  rivermark restore --archive s3://backups/prod
+  rivermark restore --archive s3://backups/prod --before-flush --merge
+  rivermark restore --archive s3://backups/prod --at 2027-01-02T09:41Z --match orders --merge";
+
+/// Each point pauses writes for a moment, and the cluster keeps deleted data until the next one.
+const INTERVALS: std::ops::RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(3600);
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = BACKUP_EXAMPLES)]
+#[command(after_help = BACKUP_EXAMPLES, group = ArgGroup::new("series").args(["into_directory", "follow"]))]
 pub struct BackupArguments {
-    /// The file to write, s3://BUCKET/KEY, or - for standard output. With --verify, the files to read
+    /// The file to write, s3://BUCKET/KEY, or - for standard output. With --verify, the files or the archive to read
     ///
     /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or AWS_PROFILE, as for the AWS CLI. Set
     /// AWS_ENDPOINT_URL for a store other than Amazon S3
-    #[arg(value_name = "FILE", required_unless_present = "into_directory")]
+    #[arg(value_name = "FILE", required_unless_present_any = ["into_directory", "follow", "list", "forget_archive"])]
     pub(crate) files: Vec<PathBuf>,
     /// Write a full backup into this directory, named rivermark-TIME.backup
     #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "since", "directories", "verify"])]
     pub(crate) into_directory: Option<PathBuf>,
-    /// Once that backup is complete, delete those in the directory whose names say that they are older than this
-    #[arg(long, value_name = "DAYS", requires = "into_directory", conflicts_with = "files", value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) keep_days: Option<u32>,
+    /// With --into-directory, delete the backups whose names say that they are older than this, once the new one is complete. With
+    /// --follow, keep one base of each day for this long, by default 14. `off` deletes nothing
+    #[arg(long, value_name = "DAYS", requires = "series", conflicts_with = "files", value_parser = KeepDays::parse)]
+    pub(crate) keep_days: Option<KeepDays>,
+    /// Keep a continuous archive in this directory or at s3://BUCKET/PREFIX, until the command is stopped
+    #[arg(long, value_name = "ARCHIVE", conflicts_with_all = ["files", "since", "replace", "directories", "partial", "verify"])]
+    pub(crate) follow: Option<PathBuf>,
+    /// With --follow, the time between two points, from 100ms to 1h [default: 10s]
+    #[arg(long, value_name = "DURATION", requires = "follow", conflicts_with_all = ["files", "into_directory"], value_parser = parse_interval)]
+    pub(crate) every: Option<Duration>,
+    /// Show the times that an archive can restore, its gaps and flushes, and missing files
+    #[arg(long, value_name = "ARCHIVE", conflicts_with_all = ["files", "series", "every", "keep_days", "since", "replace", "directories", "partial"])]
+    pub(crate) list: Option<PathBuf>,
+    /// Make the cluster stop reporting an archive that you no longer write. Its files remain
+    #[arg(long, conflicts_with_all = ["files", "series", "every", "keep_days", "list", "since", "replace", "directories", "partial", "verify"])]
+    pub(crate) forget_archive: bool,
     /// Write only what has changed since this backup
     #[arg(long, value_name = "FILE")]
     pub(crate) since: Option<PathBuf>,
@@ -56,7 +79,7 @@ pub struct BackupArguments {
     /// something does not count as the cluster's last one, and deletes no earlier ones
     #[arg(long, conflicts_with = "verify")]
     pub(crate) partial: bool,
-    /// Check a backup or a chain of them without a cluster, and list its streams
+    /// Check a backup, a chain of them or an archive without a cluster, and list its streams
     #[arg(long, conflicts_with_all = ["since", "replace", "directories"])]
     pub(crate) verify: bool,
     #[command(flatten)]
@@ -70,8 +93,17 @@ pub struct RestoreArguments {
     ///
     /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or AWS_PROFILE, as for the AWS CLI. Set
     /// AWS_ENDPOINT_URL for a store other than Amazon S3
-    #[arg(value_name = "FILE", required_unless_present = "abandon")]
+    #[arg(value_name = "FILE", required_unless_present_any = ["abandon", "archive"])]
     pub(crate) files: Vec<PathBuf>,
+    /// Restore a point of the archive in this directory or at s3://BUCKET/PREFIX, by default the latest
+    #[arg(long, value_name = "ARCHIVE", conflicts_with_all = ["files", "abandon"])]
+    pub(crate) archive: Option<PathBuf>,
+    /// Restore the last point that is not after this time (UTC, unless it has an offset), or as long ago as 15m, 1h or 2d
+    #[arg(long, value_name = "TIME", requires = "archive", conflicts_with_all = ["files", "abandon"], value_parser = Position::parse)]
+    pub(crate) at: Option<Position>,
+    /// Restore the last point before the latest FLUSHALL or FLUSHDB
+    #[arg(long, requires = "archive", conflicts_with_all = ["files", "abandon", "at"])]
+    pub(crate) before_flush: bool,
     /// Prefix the name of every stream. The cluster may then hold other streams, and keeps its users and settings
     #[arg(long, value_name = "PREFIX")]
     pub(crate) into: Option<OsString>,
@@ -97,6 +129,38 @@ pub struct RestoreArguments {
     pub(crate) abandon: bool,
     #[command(flatten)]
     pub cluster: ClusterArguments,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KeepDays {
+    Off,
+    Days(u32),
+}
+
+impl KeepDays {
+    fn parse(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            Ok(days @ 1..) => Ok(Self::Days(days)),
+            _ if text.eq_ignore_ascii_case("off") => Ok(Self::Off),
+            _ => Err("write a number of days from 1, or `off` to delete nothing".to_owned()),
+        }
+    }
+
+    pub fn days(self) -> Option<u32> {
+        match self {
+            Self::Off => None,
+            Self::Days(days) => Some(days),
+        }
+    }
+}
+
+fn parse_interval(text: &str) -> Result<Duration, String> {
+    let interval = duration::parse(text)?;
+    if INTERVALS.contains(&interval) {
+        Ok(interval)
+    } else {
+        Err("write a duration from 100ms to 1h".to_owned())
+    }
 }
 
 #[derive(Clone, Debug, Args)]

@@ -12,7 +12,8 @@ use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
 use rivermark_raft::offload;
 
-use crate::arguments::BackupArguments;
+use crate::archive;
+use crate::arguments::{BackupArguments, KeepDays};
 use crate::bucket::is_url;
 use crate::destination::Destination;
 use crate::destination::series::Series;
@@ -21,7 +22,7 @@ use crate::live::read_cluster;
 use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{users_and_settings, warn_of_future, warn_of_missing, warn_of_unfinished_restore};
-use crate::verify::verify;
+use crate::verify::{verify, verify_archive};
 use crate::writer::{BackupSource, Writer};
 
 /// The most files in a chain. A restore has all of them open.
@@ -34,11 +35,24 @@ pub fn backup<'a>(
     connecting: ConnectFuture<'a>,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
+        if let Some(location) = &arguments.follow {
+            return archive::follow(location, arguments, connecting).await;
+        }
+        if let Some(location) = &arguments.list {
+            return if arguments.verify { verify_archive(location) } else { archive::list(location) };
+        }
+        if arguments.forget_archive {
+            return archive::forget(&arguments.cluster, connecting).await;
+        }
         if let Some(directory) = &arguments.into_directory {
             let series = Series::open(directory)?;
             // An incomplete backup must not displace complete ones.
             let counts = back_up_cluster(&series.next_path(), arguments, connecting).await?;
-            return arguments.keep_days.filter(|_| counts).map_or(Ok(()), |days| series.prune(days));
+            return arguments
+                .keep_days
+                .and_then(KeepDays::days)
+                .filter(|_| counts)
+                .map_or(Ok(()), |days| series.prune(days));
         }
         match &arguments.files[..] {
             files if arguments.verify => verify(files),

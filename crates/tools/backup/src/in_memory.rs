@@ -28,7 +28,7 @@ const NAME: &str = "the backup in memory";
 const WAIT_SECONDS: u64 = 30;
 
 /// The bytes of a full backup.
-pub struct InMemoryBackup(Vec<u8>);
+pub struct InMemoryBackup(pub(crate) Vec<u8>);
 
 impl InMemoryBackup {
     /// # Errors
@@ -129,7 +129,7 @@ fn targets<'a>(catalog: &'a [ListedStream], keys: &[StreamKey], prefix: &[u8]) -
         .collect()
 }
 
-async fn connect(operator: AdminClient) -> anyhow::Result<RemoteCluster> {
+pub(crate) async fn connect(operator: AdminClient) -> anyhow::Result<RemoteCluster> {
     let arguments = ClusterArguments { connection: Default::default(), wait_seconds: WAIT_SECONDS };
     RemoteCluster::connect(Box::pin(async { Ok(operator) }), &arguments).await
 }

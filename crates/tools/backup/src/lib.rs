@@ -7,10 +7,12 @@
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`. `catalog.rs` keeps the list of keys out of memory. `bucket/` keeps it in S3.
 //! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them, and `coverage.rs` checks the images.
 //! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with the files in `restore/`).
+//! * `archive/` keeps a continuous archive, and turns any of its points into a backup.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 mod access;
+mod archive;
 mod arguments;
 mod backup;
 mod bucket;
@@ -40,9 +42,11 @@ mod verify;
 mod writer;
 
 pub use access::ShardAccess;
+pub use archive::{ArchivedPoint, InMemoryArchive};
 pub use arguments::{BackupArguments, ClusterArguments, RestoreArguments};
 pub use backup::backup;
 pub use in_memory::InMemoryBackup;
 pub use remote::ConnectFuture;
 pub use restore::restore;
+pub use rivermark_standby::messages::PointRequest;
 pub use service::service;

@@ -25,7 +25,9 @@ use rivermark_commands::command::{MergeMode, MergeResult};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
 use rivermark_types::glob::glob_matches;
+use rivermark_types::{StreamKey, UnixMillis};
 
+use crate::archive::{self, Wanted};
 use crate::arguments::RestoreArguments;
 use crate::catalog::Catalog;
 use crate::chain::{Chain, Policies};
@@ -43,7 +45,7 @@ use crate::restore::loader::{Loader, find_progress};
 use crate::restore::merge_report::MergeReport;
 use crate::restore::restored::Restored;
 
-const UNFINISHED: &str = "the restore is unfinished (to resume it, run the same command again)";
+const UNFINISHED: &str = "the restore is unfinished (to resume it, run the same command again; for an archive, with --at and the time of the point)";
 /// How many of the skipped streams are named.
 const SKIPPED_NAMES_MAX: usize = 20;
 /// Marks the id of a restore with `--no-retention`. If a run could resume one of the other kind, only some streams would keep their entries.
@@ -98,15 +100,32 @@ impl Source<'_> {
     }
 }
 
+fn open(arguments: &RestoreArguments, selection: &Selection) -> anyhow::Result<Chain> {
+    let Some(location) = &arguments.archive else {
+        return match (Chain::open(&arguments.files), &arguments.files[..]) {
+            (Err(_), [path]) if archive::exists_at(path) => {
+                bail!("{} is an archive: write --archive before it", path.display())
+            }
+            (chain, _) => chain,
+        };
+    };
+    let wanted = match &arguments.at {
+        Some(position) => Wanted::At(UnixMillis::new(position.first.0.ms)),
+        None if arguments.before_flush => Wanted::BeforeFlush,
+        None => Wanted::Latest,
+    };
+    archive::open_point(location, wanted, &|key| selection.contains(key))
+}
+
 async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> anyhow::Result<()> {
     let started = Instant::now();
-    let chain = Chain::open(&arguments.files)?;
+    let selection = Selection::of(arguments);
+    let chain = open(arguments, &selection)?;
     let latest = chain.latest();
     if let Some(missing) = chain.missing() {
         bail!("{} is incremental and builds on {missing}: specify that file too", latest.name);
     }
     let catalog = latest.catalog()?;
-    let selection = Selection::of(arguments);
     let bytes = selection.bytes_in(&catalog)?;
     let policies = chain.check(selection.streams(&catalog), bytes)?;
     let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
@@ -317,12 +336,14 @@ impl Selection {
             ))
     }
 
+    fn contains(&self, key: &StreamKey) -> bool {
+        self.patterns.is_empty() || self.patterns.iter().any(|pattern| glob_matches(pattern, key.name()))
+    }
+
     fn streams(&self, catalog: &Catalog) -> impl Iterator<Item = io::Result<ListedStream>> {
-        let is_chosen = |listed: &ListedStream| {
-            self.patterns.is_empty()
-                || self.patterns.iter().any(|pattern| glob_matches(pattern, listed.key.name()))
-        };
-        catalog.streams().filter(move |listed| listed.as_ref().map_or(true, is_chosen))
+        catalog
+            .streams()
+            .filter(move |listed| listed.as_ref().map_or(true, |listed| self.contains(&listed.key)))
     }
 
     /// The size of the selected records.

@@ -6,15 +6,18 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_audit::AuditEvent;
-use rivermark_cluster::Topology;
+use rivermark_cluster::archive::{ArchiveChange, ArchiveProgress};
+use rivermark_cluster::{self as metadata, Topology};
+use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::RaftNode;
 use rivermark_raft::check_upgrade_window;
+use rivermark_standby::messages::{self, PointRequest};
 use rivermark_stream::records_version;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
-use rivermark_types::{EntryId, ShardId};
+use rivermark_types::{EntryId, ShardId, UnixMillis, versions};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::backup_server::{Backup, BackupServer};
 use tokio::sync::mpsc;
@@ -76,6 +79,22 @@ impl Service {
         self.check_time().await?;
         let commands: Vec<_> = commands.collect();
         propose_in_order(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &commands).await
+    }
+
+    fn accept_point_request<T: WireValue>(&self, request: &wire::PointRequest) -> Result<T, Status> {
+        self.check_cluster(&request.cluster)?;
+        self.check_may_be_archived()?;
+        messages::open(&request.sealed).ok_or_else(|| Status::data_loss("a request was damaged on its way"))
+    }
+
+    fn check_may_be_archived(&self) -> Result<(), Status> {
+        self.require(versions::POINTS)?;
+        if self.raft.topology().borrow().standby().is_read_only() {
+            return Err(Status::failed_precondition(
+                "the cluster is a standby, whose shards do not show one instant until it is promoted: archive its source",
+            ));
+        }
+        Ok(())
     }
 
     fn accept_merges(&self, request: Request<wire::MergeRequest>) -> Result<Vec<Merge>, Status> {
@@ -200,6 +219,61 @@ impl Backup for Service {
         };
         let results = outcomes?.into_iter().map(result).collect::<Result<_, _>>()?;
         Ok(Response::new(wire::MergeResponse { results }))
+    }
+
+    async fn take_point(&self, request: Request<wire::PointRequest>) -> Reply<wire::PointResponse> {
+        let wanted: PointRequest = self.accept_point_request(request.get_ref())?;
+        let sealed = self.shards.take_point(wanted).await.map_err(Status::unavailable)?;
+        let latest = Arc::clone(&self.raft.topology().borrow());
+        let topology =
+            if latest.epoch() > request.get_ref().epoch { latest.encode() } else { Default::default() };
+        Ok(Response::new(wire::PointResponse { sealed, topology }))
+    }
+
+    async fn read_point(&self, request: Request<wire::PointRequest>) -> Reply<wire::PointResponse> {
+        let wanted = self.accept_point_request(request.get_ref())?;
+        let sealed = self.shards.read_point(wanted).await.map_err(Status::unavailable)?;
+        Ok(Response::new(wire::PointResponse { sealed, ..Default::default() }))
+    }
+
+    async fn report_archive(
+        &self,
+        request: Request<wire::ArchiveReport>,
+    ) -> Reply<wire::ArchiveReportResponse> {
+        let address = request.remote_addr();
+        let report = request.into_inner();
+        self.check_cluster(&report.cluster)?;
+        // An archiver that runs must be able to report why it stores nothing.
+        if report.is_first { self.check_may_be_archived() } else { self.require(versions::POINTS) }?;
+        let action =
+            if report.is_first { Some("archive begin") } else { report.is_last.then_some("archive end") };
+        let event = action.map(|action| AuditEvent::of_operator(address, action, &report.location));
+        let progress = ArchiveProgress {
+            archiver: report.archiver,
+            is_stopped: report.is_last,
+            location: report.location,
+            interval_ms: report.interval_ms,
+            reported_at: self.raft.now(),
+            complete_at: report.complete_at_ms.map(UnixMillis::new),
+            lag_ms: report.lag_ms,
+            problem: report.problem,
+            warning: report.warning,
+        };
+        let change = ArchiveChange::Report { progress, replaces: report.replaces.map(UnixMillis::new) };
+        let outcome = self.raft.propose_metadata(metadata::Command::Archive(change)).await;
+        let result =
+            outcome.map_err(|_| Status::unavailable("the metadata shard has no leader"))?.into_result();
+        if let Some(event) = event {
+            event.finish(result.as_ref().err().map(ToString::to_string).as_deref());
+        }
+        let other = match result {
+            Ok(_) => None,
+            Err(metadata::Rejection::OtherArchiver { location, reported_at }) => {
+                Some(wire::OtherArchiver { location, reported_at_ms: reported_at.get() })
+            }
+            Err(rejection) => return Err(Status::unavailable(rejection.to_string())),
+        };
+        Ok(Response::new(wire::ArchiveReportResponse { other }))
     }
 }
 

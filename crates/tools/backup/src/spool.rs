@@ -31,7 +31,7 @@ impl Spool {
             // A backup in a container without a writable directory is better than none.
             self.is_without_file = true;
             say_err!(
-                "warning: cannot write a temporary file in {}: {error}. The list of keys stays in memory: set TMPDIR to avoid that",
+                "warning: cannot write a temporary file in {}: {error}. Its contents stay in memory: set TMPDIR to avoid that",
                 std::env::temp_dir().display()
             );
         }

@@ -1,12 +1,13 @@
 //! `rivermark backup --verify`.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use rivermark_commands::value::ValueType;
 use rivermark_output::{human, printable, say};
 use rivermark_stream::backup::Outline;
 
+use crate::archive;
 use crate::catalog::Catalog;
 use crate::chain::{Chain, Policies};
 use crate::report::{
@@ -14,7 +15,19 @@ use crate::report::{
 };
 
 pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
-    let chain = Chain::open(paths)?;
+    match (Chain::open(paths), paths) {
+        (Err(_), [path]) if archive::exists_at(path) => verify_archive(path),
+        (chain, _) => verify_chain(&chain?, true),
+    }
+}
+
+pub(crate) fn verify_archive(location: &Path) -> anyhow::Result<()> {
+    let latest = archive::verify(location)?;
+    say!("all checksums match. The latest point has:");
+    verify_chain(&latest, false)
+}
+
+fn verify_chain(chain: &Chain, names_files: bool) -> anyhow::Result<()> {
     let latest = chain.latest();
     let missing = chain.missing();
     let catalog = latest.catalog()?;
@@ -42,7 +55,7 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     for (name, _) in latest.topology.users().iter() {
         say!("user {}", printable(name));
     }
-    for file in chain.files() {
+    for file in chain.files().filter(|_| names_files) {
         let kind = if file.summary.earlier.is_empty() { "full" } else { "incremental" };
         let moment = human::utc(file.summary.moment.get());
         let size = human::bytes(file.bytes());

@@ -70,6 +70,9 @@ pub struct ClusterStatus {
     /// Absent unless the cluster is a standby.
     #[serde(default)]
     pub standby: Option<StandbyStatus>,
+    /// Absent unless the cluster has an archive, and a replica of shard 0 has answered.
+    #[serde(default)]
+    pub archive: Option<ArchiveStatus>,
 }
 
 /// What operators have asked for, or the cluster repairs by itself, and how much of it is left.
@@ -313,6 +316,39 @@ pub struct StandbyStatus {
     /// What the follower has found that needs a person, although it goes on copying. Empty if there is nothing.
     #[serde(default)]
     pub warning: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveStatus {
+    pub location: String,
+    /// The time between two points.
+    pub interval_ms: u64,
+    /// The archive has all writes that were acknowledged at this time. Absent until it has a point.
+    pub complete_at_ms: Option<u64>,
+    /// How long ago that was, or else the archiver's start.
+    pub age_ms: u64,
+    /// How long ago the archiver has reported.
+    pub archiver_silent_ms: u64,
+    /// What keeps the archiver from storing points. Empty if nothing does.
+    pub problem: String,
+    /// What needs a person, although points are stored. Empty if there is nothing.
+    pub warning: String,
+}
+
+/// `s3://backups/prod, complete up to 2027-01-02 09:41:00 UTC (4 s old)`.
+impl std::fmt::Display for ArchiveStatus {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Some(at) = self.complete_at_ms else {
+            return write!(out, "{}, without a point yet", self.location);
+        };
+        write!(
+            out,
+            "{}, complete up to {} UTC ({} old)",
+            self.location,
+            human::utc(at),
+            human::duration(self.age_ms)
+        )
+    }
 }
 
 /// For people: `12 steps left, 3.0 GB to copy, about 50 s`.

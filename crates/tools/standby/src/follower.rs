@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use rivermark_commands::point::{Selection, Setback};
+use rivermark_commands::point::{PointError, Selection};
 use rivermark_types::limits::POINT_IDLE_MS_MAX;
 use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -90,7 +90,7 @@ impl Follower {
         let began = Instant::now();
         let result = self.copy_point(sites, registration, state).await;
         self.failures = if result.is_ok() { 0 } else { self.failures.saturating_add(1) };
-        self.must_compare |= matches!(result, Err(Failure::Setback(Setback::Mismatch)));
+        self.must_compare |= matches!(result, Err(Failure::Point(PointError::Mismatch)));
         if result.is_err() {
             self.next_point_at =
                 began + (POINT_INTERVAL * self.failures.min(u8::MAX.into())).min(POINT_INTERVAL_MAX);

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use rivermark_commands::codec::{Reader, WireValue, wire_enum, wire_struct};
 use rivermark_commands::command::Fragment;
-use rivermark_commands::point::{BaseState, Selection, Setback};
+use rivermark_commands::outcome::Losses;
+use rivermark_commands::point::{BaseState, PointError, Selection};
 use rivermark_types::{ShardId, Slot, StreamKey, UnixMillis};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +40,7 @@ pub struct PointShard {
     pub shard: ShardId,
     pub slots: Vec<(Slot, Slot)>,
     pub base: BaseState,
+    pub losses: Losses,
 }
 
 /// The reply has the standby's shards that have staged something.
@@ -76,18 +78,18 @@ pub struct CommitRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Reply {
     Done(Bytes),
-    Failed(Setback),
+    Failed(PointError),
 }
 
 wire_struct! {
     PointRequest { reader, base, selection, failures, keep }
     Point { id, cluster_id, time, paused_us, stored_bytes, shards, completion }
-    PointShard { shard, slots, base }
+    PointShard { shard, slots, base, losses }
     StageRequest { epoch, point, change }
     CommitRequest { follower, point, time, lag_ms, completion, staged }
 }
 wire_enum! { StagedChange { 0 => Hidden(fragments), 1 => Direct(fragments), 2 => Copy(from, to), 3 => Shrinking(fragments) } }
-wire_enum! { Reply { 0 => Done(encoded), 1 => Failed(setback) } }
+wire_enum! { Reply { 0 => Done(encoded), 1 => Failed(error) } }
 
 const CHECKSUM_BYTES: usize = size_of::<u32>();
 
@@ -105,7 +107,7 @@ pub fn open<T: WireValue>(sealed: &Bytes) -> Option<T> {
     if sealed[encoded.len()..] == crc32c::crc32c(&encoded).to_le_bytes() { decode(&encoded) } else { None }
 }
 
-pub fn seal_reply<T: WireValue>(result: Result<T, Setback>) -> Bytes {
+pub fn seal_reply<T: WireValue>(result: Result<T, PointError>) -> Bytes {
     seal(&result.map_or_else(Reply::Failed, |value| {
         let mut encoded = Vec::new();
         value.encode(&mut encoded);
@@ -113,10 +115,10 @@ pub fn seal_reply<T: WireValue>(result: Result<T, Setback>) -> Bytes {
     }))
 }
 
-pub fn open_reply<T: WireValue>(sealed: &Bytes) -> Option<Result<T, Setback>> {
+pub fn open_reply<T: WireValue>(sealed: &Bytes) -> Option<Result<T, PointError>> {
     match open(sealed)? {
         Reply::Done(encoded) => decode(&encoded).map(Ok),
-        Reply::Failed(setback) => Some(Err(setback)),
+        Reply::Failed(error) => Some(Err(error)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rivermark_commands::codec::WireValue;
-use rivermark_commands::point::Setback;
+use rivermark_commands::point::PointError;
 
 use crate::messages::{open_reply, seal};
 
@@ -48,14 +48,14 @@ pub trait Sites {
 pub enum Failure<E> {
     Site(E),
     /// The next step tries again.
-    Setback(Setback),
+    Point(PointError),
     /// A reply was damaged on its way. The next step tries again.
     Damaged,
 }
 
-impl<E> From<Setback> for Failure<E> {
-    fn from(setback: Setback) -> Self {
-        Self::Setback(setback)
+impl<E> From<PointError> for Failure<E> {
+    fn from(error: PointError) -> Self {
+        Self::Point(error)
     }
 }
 

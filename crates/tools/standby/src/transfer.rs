@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_commands::command::Fragment;
 use rivermark_commands::point::{
-    BaseState, KeyRange, KeySummary, Page, ReadRequest, ReadTask, Selection, Setback,
+    BaseState, KeyRange, KeySummary, Page, PointError, ReadRequest, ReadTask, Selection,
 };
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey, StreamUid};
 
@@ -89,7 +89,11 @@ impl<'a, S: Sites> Transfer<'a, S> {
         Ok((page.fragments.into_iter().next().map(|fragment| fragment.key), compared.next()))
     }
 
-    async fn copy_shard(&self, PointShard { shard, slots, base: state }: &PointShard, base: u64) -> Done<S> {
+    async fn copy_shard(
+        &self,
+        PointShard { shard, slots, base: state, .. }: &PointShard,
+        base: u64,
+    ) -> Done<S> {
         match state {
             BaseState::Unchanged => {}
             BaseState::Changed => self.copy(*shard, ReadTask::Changes { base, point: self.point.id }).await?,
@@ -182,7 +186,7 @@ impl<'a, S: Sites> Transfer<'a, S> {
     async fn page(&self, site: Site, request: &mut ReadRequest) -> Done<S, Page> {
         let page: Page = loop {
             match call(self.sites, (site, "READ"), request, &self.selection.patterns).await {
-                Err(Failure::Setback(Setback::Pending)) => {}
+                Err(Failure::Point(PointError::Pending)) => {}
                 result => break result?,
             }
         };

@@ -309,6 +309,7 @@ fn topologies_keep_their_bytes() {
             &full,
             &crate::scripts::ScriptCache::default(),
             &crate::standby::CopyProgress::default(),
+            &None,
         ),
     ];
     assert_eq!(digest(encodings), 13_777_665_731_295_090_841);

@@ -25,8 +25,8 @@ pub enum StageMode {
     Hidden,
     /// The copy is incomplete anyway, so the changes take effect at once. An interrupted copy can then go on from there.
     Direct,
-    /// Like `Hidden`, for what a promotion adds to the last point. No limit refuses it.
-    Completion,
+    /// Like `Hidden`, but no limit refuses it. It is for what a promotion adds, and for a point that frees more than it needs.
+    Unlimited,
 }
 
 /// Some bytes of the edits of one key.
@@ -79,5 +79,5 @@ wire_enum! {
         3 => SetRole { assigned, point },
     }
 }
-wire_enum! { StageMode { 0 => Hidden, 1 => Direct, 2 => Completion } }
+wire_enum! { StageMode { 0 => Hidden, 1 => Direct, 2 => Unlimited } }
 wire_struct! { Fragment { key, edits, ends_step } }

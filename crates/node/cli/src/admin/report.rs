@@ -33,6 +33,7 @@ pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> St
         facts.push(format!("replication: {}", status.replication));
     }
     facts.push(format!("last backup: {last_backup}"));
+    facts.extend(status.archive.as_ref().map(|archive| format!("archive: {archive}")));
     facts.extend(status.recoveries.iter().map(ToString::to_string));
     sections.push(facts.join("\n"));
     sections.join("\n\n")

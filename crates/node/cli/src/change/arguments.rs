@@ -9,8 +9,8 @@ use rivermark_inspect::{Id, Text};
 use rivermark_types::EntryId;
 
 use crate::inspect::text;
-use crate::position::Position;
 use crate::table::ReportFormat;
+use rivermark_inspect::Position;
 
 const ADD_EXAMPLES: &str = "\
 Examples:

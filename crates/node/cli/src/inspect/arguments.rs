@@ -10,8 +10,8 @@ use rivermark_inspect::search::{Filter, FilterError};
 use rivermark_inspect::{Column, GroupColumn, JobState, ListRequest, StreamColumn, Text};
 
 use crate::inspect::condition::Condition;
-use crate::position::Position;
 use crate::table::ReportFormat;
+use rivermark_inspect::Position;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 

@@ -11,8 +11,8 @@ use rivermark_inspect::{Id, Text};
 use rivermark_types::EntryId;
 
 use crate::inspect::text;
-use crate::position::Position;
 use crate::table::ReportFormat;
+use rivermark_inspect::Position;
 
 pub const POLICY_EXAMPLES: &str = "\
 Examples:

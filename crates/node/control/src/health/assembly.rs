@@ -10,8 +10,8 @@ use rivermark_wire::peer::{NodeStatus, Router};
 
 use crate::health::checks::{copies, unfinished_upgrade, zones};
 use crate::health::shard_status::shard_statuses;
-use crate::health::standby;
 use crate::health::standby::suspension_hint;
+use crate::health::{archive, standby};
 
 pub(super) fn assemble(
     topology: &Topology,
@@ -53,6 +53,7 @@ pub(super) fn assemble(
         rebuild_after_seconds: topology.rebuild_after_ms().map(|ms| ms / 1000),
         recoveries: topology.recoveries().map(Into::into).collect(),
         standby,
+        archive: archive::status(&latest),
     }
 }
 

@@ -40,9 +40,9 @@ use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
 use crate::health::replica_report::replica_to_wire;
 use crate::health::routers::Routers;
-use crate::health::standby;
 use crate::health::status::LocalNodeInfo;
 use crate::health::workload::{is_saturated, shard_loads};
+use crate::health::{archive, standby};
 
 const LOG_TARGET: &str = "rivermark_server::health::monitor";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -214,6 +214,7 @@ impl HealthMonitor {
             let mut report = replica_to_wire(status, raft.replica(status.shard).as_deref());
             if status.shard == ShardId::METADATA {
                 report.copy_progress = standby::local_progress(raft);
+                report.archive = archive::local_progress(raft);
             }
             report
         };

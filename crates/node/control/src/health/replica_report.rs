@@ -92,6 +92,7 @@ pub(super) fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>)
         importing_example: running
             .and_then(|replica| replica.with_machine(|it: &Machine| it.importing().next().map(key_to_wire))),
         copy_progress: None,
+        archive: None,
         membership: Some(wire::Membership {
             replica: status.id.get(),
             voters: status.voters.iter().map(|id| id.get()).collect(),

@@ -21,6 +21,7 @@ use rivermark_shards::{Counters, RefusalCause};
 use rivermark_types::{ShardId, UnixMillis};
 
 use self::exposition::{Exposition, timestamp};
+use crate::health::archive;
 use crate::health::history::HealthHistory;
 use crate::health::standby::local_progress;
 use crate::health::status::role_name;
@@ -157,6 +158,9 @@ fn cluster(view: &ClusterHandle, history: &HealthHistory, out: &mut Exposition) 
     out.add("rivermark_peers_unreachable", &[], observation.unreachable.len());
     let last_backup = timestamp(topology.last_backup().map(UnixMillis::get));
     out.add("rivermark_backup_last_success_timestamp_seconds", &[], last_backup);
+    if let Some(progress) = archive::local_progress(&view.raft) {
+        out.add("rivermark_archive_age_seconds", &[], progress.age_ms as f64 / 1000.0);
+    }
     standby(view, out);
     health(history, out);
     out.add("rivermark_shards", &[], topology.slot_owners().count());

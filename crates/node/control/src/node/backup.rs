@@ -2,20 +2,27 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rivermark_backup::ShardAccess;
+use rivermark_backup::{PointRequest, ShardAccess};
 use rivermark_cluster::Topology;
 use rivermark_commands::command::Route;
+use rivermark_commands::point::ReadRequest;
 use rivermark_commands::{Command, Outcome, Query};
+use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::cluster::health::ClusterHealth;
 use rivermark_server::cluster::shards::Shards;
+use rivermark_server::cluster::standby;
 use rivermark_shards::EncodedCommands;
 use rivermark_types::ShardId;
 
 use crate::health::monitor::HealthMonitor;
 
+const LEADERLESS: &str = "a shard has no leader";
+
 /// The parts of a node that the backup service needs.
 pub struct NodeAccess {
+    pub cluster: Arc<ClusterHandle>,
     pub health_monitor: Arc<HealthMonitor>,
     pub shards: Arc<Shards>,
 }
@@ -40,7 +47,19 @@ impl ShardAccess for NodeAccess {
     }
 
     fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>> {
-        Box::pin(async { self.shards.query(query).await.map_err(|_| "a shard has no leader".to_owned()) })
+        Box::pin(async { self.shards.query(query).await.map_err(|_| LEADERLESS.to_owned()) })
+    }
+
+    fn take_point(&self, request: PointRequest) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async {
+            standby::take_point(&self.cluster, &self.shards, request).await.map_err(|_| LEADERLESS.to_owned())
+        })
+    }
+
+    fn read_point(&self, request: ReadRequest) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async {
+            standby::read_point(&self.shards, request).await.map_err(|_| LEADERLESS.to_owned())
+        })
     }
 
     fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {

@@ -18,7 +18,11 @@ use crate::node::history_service::HistoryService;
 pub fn peer_port(node: &Node, secret: Option<Arc<ClusterSecret>>, detects_stalls: bool) -> PeerPort {
     let Node { cluster, shards, health_monitor, .. } = node;
     let peer = peer_service(node);
-    let access = NodeAccess { health_monitor: Arc::clone(health_monitor), shards: Arc::clone(shards) };
+    let access = NodeAccess {
+        cluster: Arc::clone(cluster),
+        health_monitor: Arc::clone(health_monitor),
+        shards: Arc::clone(shards),
+    };
     let history = HistoryService { health_monitor: Arc::clone(health_monitor), shards: Arc::clone(shards) };
     let grpc = cluster
         .raft

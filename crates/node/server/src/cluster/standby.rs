@@ -20,7 +20,7 @@ use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::StageMode;
 use rivermark_commands::command::{QueueCommand, Role, ShardPair};
 use rivermark_commands::outcome::{Changes, Transfer, Transfers};
-use rivermark_commands::point::{ReadRequest, Setback};
+use rivermark_commands::point::{PointError, ReadRequest};
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::commands::parsed::StandbyRequest;
 use rivermark_protocol::{Frame, ReplyError};
@@ -133,12 +133,36 @@ async fn open_request<T: WireValue>(cluster: &ClusterHandle, request: &Bytes) ->
     messages::open(request).ok_or(ReplyError::StandbyRequestDamaged)
 }
 
+/// The reply of XSTANDBY POINT, for an archiver.
+///
+/// # Errors
+/// A shard has no leader.
+pub async fn take_point(
+    cluster: &ClusterHandle,
+    shards: &Shards,
+    request: PointRequest,
+) -> Result<Bytes, ReplyError> {
+    sealed(points::take(cluster, shards, request).await)
+}
+
+/// The reply of XSTANDBY READ, for an archiver.
+///
+/// # Errors
+/// The shard has no leader.
+pub async fn read_point(shards: &Shards, request: ReadRequest) -> Result<Bytes, ReplyError> {
+    sealed(points::read(shards, request).await)
+}
+
 fn reply<T: WireValue>(result: Result<T, Failure>) -> Result<Frame, ReplyError> {
-    Ok(Frame::Bulk(messages::seal_reply(match result {
+    sealed(result).map(Frame::Bulk)
+}
+
+fn sealed<T: WireValue>(result: Result<T, Failure>) -> Result<Bytes, ReplyError> {
+    Ok(messages::seal_reply(match result {
         Ok(value) => Ok(value),
-        Err(Failure::Setback(setback)) => Err(setback),
+        Err(Failure::Point(error)) => Err(error),
         Err(Failure::Error(error)) => return Err(error),
-    })))
+    }))
 }
 
 /// `now` is from before the shards are asked, so the reply covers every write that was acknowledged by then.
@@ -265,12 +289,12 @@ async fn promote(
         match prepare_promotion(cluster, shards, assigned.epoch).await {
             Ok(()) => break assigned,
             Err(Failure::Error(error)) => return Err(error),
-            Err(Failure::Setback(Setback::Migrating)) if began.elapsed() < shards.clients.timeout() => {
+            Err(Failure::Point(PointError::Migrating)) if began.elapsed() < shards.clients.timeout() => {
                 sleep(CATCH_UP_POLL_INTERVAL).await;
             }
-            Err(Failure::Setback(Setback::Migrating)) => return Err((&Rejection::Fenced).into()),
-            Err(Failure::Setback(_)) if is_forced => break assigned,
-            Err(Failure::Setback(_)) => return Err(ReplyError::CopyIncomplete),
+            Err(Failure::Point(PointError::Migrating)) => return Err((&Rejection::Fenced).into()),
+            Err(Failure::Point(_)) if is_forced => break assigned,
+            Err(Failure::Point(_)) => return Err(ReplyError::CopyIncomplete),
         }
     };
     let end = StandbyChange::EndPromotion { seen_epoch: assigned.epoch, now: cluster.raft.now() };
@@ -288,8 +312,8 @@ async fn prepare_promotion(cluster: &ClusterHandle, shards: &Shards, epoch: u64)
         return Ok(());
     }
     let point = progress.completed_point();
-    let fragments = messages::open(&progress.completion.into()).ok_or(Setback::Mismatch)?;
-    staging::stage_fragments(shards, epoch, point, StageMode::Completion, fragments).await.map(drop)
+    let fragments = messages::open(&progress.completion.into()).ok_or(PointError::Mismatch)?;
+    staging::stage_fragments(shards, epoch, point, StageMode::Unlimited, fragments).await.map(drop)
 }
 
 /// In a planned switch, the copy is to have all that was written before the promotion was asked for.

@@ -94,6 +94,15 @@ impl AdminClient {
         self.peers.update(addresses.iter().map(|(node, address)| (*node, address.as_str())));
     }
 
+    /// For a program that runs for long: also takes the address of a node that advertises another one than it did `before`.
+    pub fn follow_nodes(&self, before: &Topology, topology: &Topology) {
+        let has_moved = |id: NodeId| {
+            topology.node(id).map(|it| &it.rpc_address) != before.node(id).map(|it| &it.rpc_address)
+        };
+        self.addresses.lock().retain(|node, _| !has_moved(*node));
+        self.add_nodes_of(topology);
+    }
+
     /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet. Returns its protocol
     /// version, and the other cluster that its data directory belongs to, if there is one.
     ///

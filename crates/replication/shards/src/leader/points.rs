@@ -1,4 +1,4 @@
-//! The points that this node keeps for the followers of standbys: clones of the shards that it led when each was taken.
+//! The points that this node keeps for archivers and the followers of standbys: clones of the shards that it led when each was taken.
 //!
 //! A router pauses all leaders, notes the time, and then has each take its clone. So every clone has exactly the log entries that
 //! were proposed before that time. Points are not replicated: after a change of leader, the follower compares the shard's keys.
@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use rivermark_commands::point::{
-    Answer, BaseState, KeyRange, PointQuery, ReadRequest, ReadTask, Selection, Setback, TakenShard,
+    Answer, BaseState, KeyRange, PointError, PointQuery, ReadRequest, ReadTask, Selection, TakenShard,
 };
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{HeldImage, RaftNode, Replica, WritePause, drop_in_background, offload};
@@ -99,25 +99,25 @@ impl Points {
         point: u64,
         reader: u64,
         base: u64,
-    ) -> Result<TakenShard, Setback> {
+    ) -> Result<TakenShard, PointError> {
         let shard = replica.shard();
         let (mut pause, term) =
-            self.state.lock().pauses.remove(&(shard, point)).ok_or(Setback::PauseEnded)?;
+            self.state.lock().pauses.remove(&(shard, point)).ok_or(PointError::PauseEnded)?;
         pause.extend(PAUSE_MAX);
         if mutants::is_on(Mutant::TakePointWithoutPause) {
             drop(pause);
             sleep(Duration::from_millis(20) * shard.get()).await;
             pause = replica.pause(PAUSE_MAX);
         }
-        replica.drain(&pause).await.map_err(|_| Setback::PauseEnded)?;
+        replica.drain(&pause).await.map_err(|_| PointError::PauseEnded)?;
         let image = Image::of(replica);
         // In another term, other leaders may have written meanwhile.
         if !pause.holds() || replica.leadership().borrow().term != term {
-            return Err(Setback::PauseEnded);
+            return Err(PointError::PauseEnded);
         }
         drop(pause);
         if image.machine.move_balance().is_none() {
-            return Err(Setback::KeyInTransit);
+            return Err(PointError::KeyInTransit);
         }
         let mut state = self.state.lock();
         state.forget(|key, held| key.0 == shard && held.reader == reader && key.1 != base);
@@ -139,7 +139,7 @@ impl Points {
         replica: &Arc<Replica>,
         request: ReadRequest,
         slot_epoch: u64,
-    ) -> Result<Answer, Setback> {
+    ) -> Result<Answer, PointError> {
         let ReadRequest { reading, page, selection, task, .. } = request;
         let shard = replica.shard();
         let pending = {
@@ -148,7 +148,7 @@ impl Points {
                 let (point, work) = state.work(replica, task, selection, slot_epoch)?;
                 state.readings.begin(reading, point.map(|point| (shard, point)), work);
             }
-            let (point, pending) = state.readings.page(reading, page).ok_or(Setback::PointGone)?;
+            let (point, pending) = state.readings.page(reading, page).ok_or(PointError::PointGone)?;
             if let Some(point) = point {
                 state.image(point)?;
             }
@@ -161,8 +161,8 @@ impl Points {
 }
 
 impl State {
-    fn image(&mut self, key: PointKey) -> Result<Arc<Image>, Setback> {
-        let held = self.held.get_mut(&key).ok_or(Setback::PointGone)?;
+    fn image(&mut self, key: PointKey) -> Result<Arc<Image>, PointError> {
+        let held = self.held.get_mut(&key).ok_or(PointError::PointGone)?;
         held.used_at = Instant::now();
         Ok(Arc::clone(&held.image))
     }
@@ -174,12 +174,12 @@ impl State {
         task: ReadTask,
         selection: Selection,
         slot_epoch: u64,
-    ) -> Result<(Option<u64>, Work), Setback> {
+    ) -> Result<(Option<u64>, Work), PointError> {
         let shard = replica.shard();
         let present = || {
             Some(Image::of(replica))
                 .filter(|it| it.machine.slot_epoch() == slot_epoch)
-                .ok_or(Setback::Migrating)
+                .ok_or(PointError::Migrating)
         };
         Ok(match task {
             ReadTask::Changes { base, point } => {
@@ -194,6 +194,9 @@ impl State {
             }
             ReadTask::List { keys, count_max } => {
                 (None, Work::listing(present()?, keys, selection, count_max as usize))
+            }
+            ReadTask::ListPoint { point, keys, count_max } => {
+                (Some(point), Work::listing(self.image((shard, point))?, keys, selection, count_max as usize))
             }
             ReadTask::Export(key) => {
                 let image = present()?;
@@ -226,6 +229,7 @@ fn describe(machine: &Machine, base: BaseState) -> TakenShard {
         outgoing: parts.collect(),
         held: machine.held_dead_letters(),
         has_queued_parts: machine.has_queued_parts(),
+        losses: machine.losses().clone(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use rivermark_commands::point::{KeyRange, Page, Selection, Setback};
+use rivermark_commands::point::{KeyRange, Page, PointError, Selection};
 use rivermark_raft::{PinnedBlobs, Replica, offload};
 use rivermark_stream::Machine;
 use rivermark_stream::delta::{self, Delta};
@@ -20,7 +20,7 @@ const PAGE_WAIT_MAX: Duration = Duration::from_millis(400);
 const ENDED_MAX: usize = 16;
 
 /// A page, and whether it is the last.
-type PageResult = Result<(Page, bool), Setback>;
+type PageResult = Result<(Page, bool), PointError>;
 type PageFuture = BoxFuture<'static, PageResult>;
 
 /// A clone of a machine.
@@ -118,7 +118,7 @@ impl Readings {
         }
         reading.used_at = Instant::now();
         let page =
-            timeout(PAGE_WAIT_MAX, reading.page.clone()).map(|page| page.unwrap_or(Err(Setback::Pending)));
+            timeout(PAGE_WAIT_MAX, reading.page.clone()).map(|page| page.unwrap_or(Err(PointError::Pending)));
         (number == reading.number).then(|| (reading.point, page.boxed()))
     }
 
@@ -136,11 +136,11 @@ fn next_page(work: &Arc<Mutex<Option<Work>>>) -> Shared<BoxFuture<'static, PageR
     let work = Arc::clone(work);
     let compute = move || {
         let mut work = work.lock();
-        let page = (work.as_mut().ok_or(Setback::PointGone)?.0)();
+        let page = (work.as_mut().ok_or(PointError::PointGone)?.0)();
         if !matches!(page, Ok((_, false))) {
             *work = None;
         }
         page
     };
-    offload(compute).map(|page| page.unwrap_or(Err(Setback::PointGone))).boxed().shared()
+    offload(compute).map(|page| page.unwrap_or(Err(PointError::PointGone))).boxed().shared()
 }

@@ -2,10 +2,12 @@
 //!
 //! `object.rs` opens an `s3://` URL (`url.rs`) with what the environment says (`settings.rs`). `upload.rs` writes the object
 //! and `ranges.rs` reads it. Both block, as files do, while their requests run in the background (`background.rs`).
+//! `prefix.rs` has the many small objects of an archive.
 
 mod background;
 mod failure;
 mod object;
+mod prefix;
 mod ranges;
 mod settings;
 mod transport;
@@ -14,6 +16,7 @@ mod url;
 mod verifier;
 
 pub(crate) use object::Object;
+pub(crate) use prefix::Prefix;
 pub(crate) use ranges::RangedReader;
 pub(crate) use upload::Upload;
 pub(crate) use url::is_url;

@@ -87,7 +87,8 @@ fn client(bucket: &str, settings: &Settings, may_replace: bool) -> anyhow::Resul
     };
     let transport = transport.signing_with(Arc::clone(&credentials), &settings.region);
     let builder = builder.with_credentials(credentials).with_http_connector(transport);
-    Ok(builder.with_retry(retries(settings.attempts)).build()?)
+    // Some stores, such as Google's, cannot delete several objects in one request.
+    Ok(builder.with_disable_bulk_delete(true).with_retry(retries(settings.attempts)).build()?)
 }
 
 /// The provider comes from a client of its own, which gives up sooner than the one for the bucket.

@@ -191,6 +191,17 @@ impl ShardAccess for Migrating {
         unreachable!("loads need no query")
     }
 
+    fn take_point(&self, _: crate::PointRequest) -> BoxFuture<'_, Result<bytes::Bytes, String>> {
+        unreachable!("loads need no point")
+    }
+
+    fn read_point(
+        &self,
+        _: rivermark_commands::point::ReadRequest,
+    ) -> BoxFuture<'_, Result<bytes::Bytes, String>> {
+        unreachable!("loads need no point")
+    }
+
     fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {
         ready(None).boxed()
     }

@@ -71,6 +71,9 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
         }
         _ => {}
     }
+    if let Some(archive) = &status.archive {
+        say(format!("its archive is {archive}"));
+    }
     for Finding { kind, what, advice, .. } in &status.findings {
         // The banner says these in its own words.
         if kind != "node-unreachable" && kind != "no-leader" {

@@ -180,6 +180,10 @@ pub const SERIES: &[Series] = &[
         "rivermark_backup_last_success_timestamp_seconds",
         "When the latest complete backup began; 0 if there is none.",
     ),
+    gauge(
+        "rivermark_archive_age_seconds",
+        "The age of the last point in the archive; absent without an archive.",
+    ),
     gauge("rivermark_standby", "1 on a standby, with the address of its source."),
     gauge(
         "rivermark_standby_copy_age_seconds",

@@ -1,6 +1,6 @@
 //! Why a request of a follower has failed.
 
-use rivermark_commands::point::Setback;
+use rivermark_commands::point::PointError;
 use rivermark_protocol::ReplyError;
 use rivermark_shards::Unavailable;
 
@@ -8,13 +8,13 @@ use crate::cluster::reply::reply_error;
 
 pub(super) enum Failure {
     /// The follower gets it in an ordinary reply.
-    Setback(Setback),
+    Point(PointError),
     Error(ReplyError),
 }
 
-impl From<Setback> for Failure {
-    fn from(setback: Setback) -> Self {
-        Self::Setback(setback)
+impl From<PointError> for Failure {
+    fn from(error: PointError) -> Self {
+        Self::Point(error)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Takes a point of all shards for a follower, and passes its reads to their leaders (`shards/src/leader/points.rs`).
+//! Takes a point of all shards for a follower or an archiver, and passes its reads to their leaders (`shards/src/leader/points.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::codec::{Reader, WireValue};
 use rivermark_commands::command::{Fragment, MessageId, Scope, ShardPair};
 use rivermark_commands::point::{
-    Answer, KeyRange, Page, PointQuery, ReadRequest, ReadTask, Selection, Setback, TakenShard,
+    Answer, KeyRange, Page, PointError, PointQuery, ReadRequest, ReadTask, Selection, TakenShard,
 };
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::ReplyError;
@@ -59,7 +59,7 @@ pub(super) async fn take(
         lease.release_later(&shards.clients);
     }
     let (time, taken) = taken?;
-    let parts = slots_of(&topology, &taken).ok_or(Setback::Migrating)?;
+    let parts = slots_of(&topology, &taken).ok_or(PointError::Migrating)?;
     Ok(Point {
         id,
         cluster_id: format!("{:032x}", topology.cluster_id().unwrap_or(0)).into(),
@@ -76,9 +76,9 @@ async fn stop_moves(shards: &Shards, topology: &Topology) -> Result<MoveLease, F
     let lease =
         MoveLease::acquire(&shards.clients, topology, &scopes).await.map_err(|error| match error {
             LeaseError::Refused(outcome) if rivermark_router::needs_new_plan(&outcome) => {
-                Setback::Migrating.into()
+                PointError::Migrating.into()
             }
-            LeaseError::Refused(_) => Setback::KeyInTransit.into(),
+            LeaseError::Refused(_) => PointError::KeyInTransit.into(),
             LeaseError::Unavailable(_, error) => Failure::from(error),
         })?;
     sleep(OUTBOX_WAIT).await;
@@ -109,7 +109,7 @@ async fn take_shards(
 /// `None` unless every slot is in exactly one shard. Between two steps of a migration, some are in none.
 fn slots_of(topology: &Topology, taken: &BTreeMap<ShardId, TakenShard>) -> Option<Vec<PointShard>> {
     let mut parts = Vec::new();
-    for (&shard, TakenShard { slot_epoch, slots, base, .. }) in taken {
+    for (&shard, TakenShard { slot_epoch, slots, base, losses, .. }) in taken {
         let slots = match *slot_epoch {
             0 => topology
                 .shard(shard)?
@@ -122,7 +122,7 @@ fn slots_of(topology: &Topology, taken: &BTreeMap<ShardId, TakenShard>) -> Optio
             later if later > topology.epoch() => return None,
             _ => slots.clone(),
         };
-        parts.push(PointShard { shard, slots, base: *base });
+        parts.push(PointShard { shard, slots, base: *base, losses: losses.clone() });
     }
     let mut ranges: Vec<_> = parts.iter().flat_map(|part| &part.slots).collect();
     ranges.sort_unstable();
@@ -151,7 +151,7 @@ async fn complete(
             incoming.entry(id.shard_pair.to).or_default().push((id, part));
         }
         for (number, (slot, letter)) in (FIRST_HELD_NUMBER..).zip(held) {
-            let to = owner(slot).ok_or(Setback::Migrating)?.shard;
+            let to = owner(slot).ok_or(PointError::Migrating)?.shard;
             incoming
                 .entry(to)
                 .or_default()
@@ -159,7 +159,7 @@ async fn complete(
         }
     }
     if incoming.values().flatten().map(|(_, part)| part.len()).sum::<usize>() > COMPLETION_BYTES_MAX {
-        return Err(Setback::CompletionTooLarge.into());
+        return Err(PointError::CompletionTooLarge.into());
     }
     incoming.retain(|shard, _| parts.iter().any(|part| part.shard == *shard));
     let complete = |(shard, incoming)| {
@@ -171,7 +171,7 @@ async fn complete(
         completion.extend(fragments);
     }
     let fits = completion.iter().map(Fragment::bytes).sum::<usize>() <= COMPLETION_BYTES_MAX;
-    if fits { Ok(completion) } else { Err(Setback::CompletionTooLarge.into()) }
+    if fits { Ok(completion) } else { Err(PointError::CompletionTooLarge.into()) }
 }
 
 pub(super) async fn read(shards: &Shards, mut request: ReadRequest) -> Result<Page, Failure> {
@@ -179,10 +179,10 @@ pub(super) async fn read(shards: &Shards, mut request: ReadRequest) -> Result<Pa
     let first_slot = match &request.task {
         Some(ReadTask::List { keys: KeyRange::Between(first, _), .. }) => Some(first.slot()),
         Some(ReadTask::List { keys: KeyRange::One(key), .. } | ReadTask::Export(key)) => Some(key.slot()),
-        Some(ReadTask::Changes { .. } | ReadTask::Compare { .. }) | None => None,
+        Some(ReadTask::Changes { .. } | ReadTask::Compare { .. } | ReadTask::ListPoint { .. }) | None => None,
     };
     let shard = first_slot.map_or(request.shard, |slot| topology.shard_of(slot));
-    let shard = shard.and_then(|shard| topology.shard(shard)).ok_or(Setback::PointGone)?;
+    let shard = shard.and_then(|shard| topology.shard(shard)).ok_or(PointError::PointGone)?;
     // A listing ends where the slots of another shard begin.
     let mut end = None;
     if let Some(ReadTask::List { keys: KeyRange::Between(first, last), .. }) = &mut request.task {
@@ -191,7 +191,7 @@ pub(super) async fn read(shards: &Shards, mut request: ReadRequest) -> Result<Pa
             .as_slice()
             .iter()
             .find(|range| range.contains(first.slot()))
-            .ok_or(Setback::Migrating)?;
+            .ok_or(PointError::Migrating)?;
         *last = KeyPosition::last_of_slot(own.last()).min(*last);
         end = Some(*last);
     }
@@ -207,10 +207,10 @@ async fn ask(shards: &Shards, shard: ShardId, query: PointQuery) -> Result<Answe
     let answer = match &shards.clients.query(shard, [Query::Point(Box::new(query))]).await?[..] {
         [Outcome::Bytes(encoded)] => Answer::decode(&mut Reader::new(encoded)).ok(),
         // The shard has been removed.
-        _ => Some(Answer::Failed(Setback::Migrating)),
+        _ => Some(Answer::Failed(PointError::Migrating)),
     };
     match answer.ok_or(ReplyError::OutcomeUnknown)? {
-        Answer::Failed(setback) => Err(setback.into()),
+        Answer::Failed(error) => Err(error.into()),
         answer => Ok(answer),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join_all;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{Fragment, StageMode, StandbyCommand};
-use rivermark_commands::point::Setback;
+use rivermark_commands::point::PointError;
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::mutants::{self, Mutant};
@@ -28,7 +28,7 @@ pub(super) async fn stage(
             stage_fragments(shards, epoch, point, StageMode::Direct, fragments).await
         }
         StagedChange::Shrinking(fragments) => {
-            stage_fragments(shards, epoch, point, StageMode::Completion, fragments).await
+            stage_fragments(shards, epoch, point, StageMode::Unlimited, fragments).await
         }
         StagedChange::Copy(from, to) => {
             let topology = shards.topology();
@@ -85,10 +85,10 @@ async fn propose(
         return Ok(shard);
     };
     Err(match rejection {
-        Rejection::OutOfMemory | Rejection::MemoryShort | Rejection::DiskShort => Setback::Full.into(),
-        Rejection::Resharded | Rejection::Fenced | Rejection::ForeignSlot => Setback::Migrating.into(),
-        Rejection::Reserved(_) => Setback::KeyInTransit.into(),
-        Rejection::PayloadInvalid => Setback::Mismatch.into(),
+        Rejection::OutOfMemory | Rejection::MemoryShort | Rejection::DiskShort => PointError::Full.into(),
+        Rejection::Resharded | Rejection::Fenced | Rejection::ForeignSlot => PointError::Migrating.into(),
+        Rejection::Reserved(_) => PointError::KeyInTransit.into(),
+        Rejection::PayloadInvalid => PointError::Mismatch.into(),
         other => ReplyError::from(&other).into(),
     })
 }

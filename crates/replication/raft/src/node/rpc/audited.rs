@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use rivermark_audit::AuditEvent;
+use rivermark_cluster::archive::ArchiveChange;
 use rivermark_cluster::{Command, NodeState, Outcome};
 
 use crate::error::ProposeError;
@@ -28,6 +29,7 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         Command::RaiseVersion { version, .. } => ("cluster finish-upgrade", format!("version {version}")),
         Command::RemoveShard(shard) => ("cluster recover", format!("shard {shard}")),
         Command::RecordBackup(_) => ("backup end", String::new()),
+        Command::Archive(ArchiveChange::Forget) => ("archive forget", String::new()),
         Command::BeginRestore(id) => ("restore begin", format!("{id:016x}")),
         Command::EndRestore(id) => ("restore end", format!("{id:016x}")),
         Command::SetSettings(values) if values.is_empty() => return None,
@@ -53,6 +55,7 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         | Command::CacheScript(_)
         | Command::FindScript(_)
         | Command::Standby(_)
+        | Command::Archive(ArchiveChange::Report { .. })
         | Command::MarkBootstrapped(_)
         | Command::TakeSteps { .. }
         | Command::Join { .. }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use redis::cmd;
-use rivermark_commands::point::{Selection, Setback};
+use rivermark_commands::point::{PointError, Selection};
 use rivermark_output::human;
 use rivermark_standby::{Copied, CopyState, Failure, Follower, Options, Registration, Site, Sites};
 use rivermark_types::versions;
@@ -81,7 +81,7 @@ impl Standby<'_> {
                         return Ok(None);
                     }
                 }
-                Err(Failure::Setback(Setback::Full)) if self.has_copy_by_key(&sites).await? => {
+                Err(Failure::Point(PointError::Full)) if self.has_copy_by_key(&sites).await? => {
                     let source_bytes = points.lock().await.source_bytes();
                     return self.give_up_first_point(source_bytes).await.map(Some);
                 }
@@ -161,17 +161,17 @@ impl Standby<'_> {
         Ok(())
     }
 
-    /// `age` is the time since the last point. A busy source has short setbacks all the time, so those are not reported.
+    /// `age` is the time since the last point. A busy source has short failures all the time, so those are not reported.
     fn note_failure(&self, failure: &Failure<Fault>, age: Duration) -> anyhow::Result<()> {
         let arguments = self.job.arguments;
         let (cause, needs_operator) = match failure {
-            Failure::Setback(full @ Setback::Full) => (
+            Failure::Point(full @ PointError::Full) => (
                 format!(
                     "{full} (OOM). Raise its maxmemory or its disk space, or copy less with --match and --prune"
                 ),
                 true,
             ),
-            Failure::Setback(setback) => (setback.to_string(), matches!(setback, Setback::Unreadable(_))),
+            Failure::Point(error) => (error.to_string(), matches!(error, PointError::Unreadable(_))),
             Failure::Site(fault) => (fault.to_string(), false),
             Failure::Damaged => ("a reply was damaged on its way".to_owned(), false),
         };

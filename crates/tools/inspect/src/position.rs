@@ -3,7 +3,8 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rivermark_input::duration;
-use rivermark_inspect::Id;
+
+use crate::text::Id;
 
 #[derive(Clone, Debug)]
 pub struct Position {
@@ -14,6 +15,8 @@ pub struct Position {
 }
 
 impl Position {
+    /// # Errors
+    /// The message says what a position looks like.
     pub fn parse(typed: &str) -> Result<Self, String> {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         Self::at(typed, now_ms)

@@ -5,11 +5,14 @@ use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use rivermark_commands::NoBlobs;
 use rivermark_commands::command::Fragment;
+use rivermark_stream::Machine;
 use rivermark_tests::Reply;
 use tokio::time::sleep;
 
 use crate::clients::connect;
+use crate::queues::backup::key;
 use crate::scenario::ScenarioResult;
 use crate::scenario::client::{RETRY_PAUSE, retry};
 use crate::scenario::standby::{field, integer, send_once};
@@ -136,25 +139,11 @@ pub(super) async fn check_order(node: u64, bounds: &[RangeInclusive<u64>]) -> Sc
         let score = retry(node, &["ZSCORE", key, "last"]).await.text();
         numbers.push(score.map_or(0, |text| text.parse::<u64>().expect("scores are whole")));
     }
-    numbers.sort_unstable();
-    let last = numbers[2];
-    if numbers != [last.saturating_sub(2), last.saturating_sub(1), last] {
-        return Err(format!(
-            "the copy's last ordered writes are {numbers:?}, which the source never had together"
-        ));
-    }
-    if !bounds.iter().any(|bounds| bounds.contains(&last)) {
-        return Err(format!("the copy has {last} ordered writes, but the source had {bounds:?} at its time"));
-    }
     let mut lengths = Vec::new();
     for name in NAMES {
         lengths.push(integer(&retry(node, &["XLEN", name]).await));
     }
-    lengths.sort_unstable();
-    if lengths != [0, 0, ROTATED_ENTRIES] {
-        return Err(format!("the names of the renamed stream have {lengths:?} entries"));
-    }
-    Ok(())
+    judge_order(numbers, bounds, lengths)
 }
 
 /// Transactions must be whole, and each failed job must be one dead letter.
@@ -165,13 +154,63 @@ pub(super) async fn check_promoted(node: u64) -> ScenarioResult {
         number(&["LLEN", LIST]).await,
         number(&["XLEN", STREAM]).await,
     ];
-    if parts != [parts[0]; 3] || parts[0] == 0 {
-        return Err(format!("the promoted standby has {parts:?} parts of the same transactions"));
-    }
     let failed = integer(field(&retry(node, &["XINFO", "POLICY", JOBS, "g"]).await, "dead-lettered")?);
-    let dead_letters = number(&["XLEN", DEAD_LETTERS]).await;
-    if failed != dead_letters || failed == 0 {
-        return Err(format!("the promoted standby has {dead_letters} dead letters of {failed} failed jobs"));
+    if parts[0] == 0 || failed == 0 {
+        return Err(format!("the promoted standby has {} transactions and {failed} failed jobs", parts[0]));
+    }
+    judge_whole(parts, failed, number(&["XLEN", DEAD_LETTERS]).await)
+}
+
+/// Both checks, for the contents of a backup.
+pub(super) fn check_contents(contents: &Machine, bounds: RangeInclusive<u64>) -> ScenarioResult {
+    let member = |name| {
+        let members = contents
+            .key_view(&key(name), contents.last_stamp())
+            .map(|view| Vec::from_iter(view.members_from(0)));
+        members.unwrap_or_default()
+    };
+    let length = |name| {
+        contents.view_of(&key(name), contents.last_stamp(), &NoBlobs).map_or(0, |view| view.length as i64)
+    };
+    let numbers = ORDERED.map(|name| member(name).first().and_then(|it| it.score).unwrap_or(0.0) as u64);
+    judge_order(numbers.into(), &[bounds], NAMES.map(length).into())?;
+    let counter =
+        member(COUNTER).first().map_or(0, |it| String::from_utf8_lossy(&it.value).parse().expect("a number"));
+    let jobs = key(JOBS);
+    let groups =
+        contents.view_of(&jobs, contents.last_stamp(), &NoBlobs).ok_or("the jobs are missing")?.groups();
+    let failed = groups.map(|group| group.dead_lettered() as i64).sum();
+    judge_whole([counter, member(LIST).len() as i64, length(STREAM)], failed, length(DEAD_LETTERS))
+}
+
+fn judge_order(
+    mut numbers: Vec<u64>,
+    bounds: &[RangeInclusive<u64>],
+    mut lengths: Vec<i64>,
+) -> ScenarioResult {
+    numbers.sort_unstable();
+    let last = numbers[2];
+    if numbers != [last.saturating_sub(2), last.saturating_sub(1), last] {
+        return Err(format!(
+            "the copy's last ordered writes are {numbers:?}, which the source never had together"
+        ));
+    }
+    if !bounds.iter().any(|bounds| bounds.contains(&last)) {
+        return Err(format!("the copy has {last} ordered writes, but the source had {bounds:?} at its time"));
+    }
+    lengths.sort_unstable();
+    if lengths != [0, 0, ROTATED_ENTRIES] {
+        return Err(format!("the names of the renamed stream have {lengths:?} entries"));
+    }
+    Ok(())
+}
+
+fn judge_whole(parts: [i64; 3], failed: i64, dead_letters: i64) -> ScenarioResult {
+    if parts != [parts[0]; 3] {
+        return Err(format!("the copy has {parts:?} parts of the same transactions"));
+    }
+    if failed != dead_letters {
+        return Err(format!("the copy has {dead_letters} dead letters of {failed} failed jobs"));
     }
     Ok(())
 }

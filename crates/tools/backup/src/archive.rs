@@ -1,0 +1,30 @@
+//! A continuous archive of a cluster's points: docs/archive.md, and docs/decisions/0046-an-archive-is-chains-of-points.md.
+//!
+//! An archive is a series of *chains*. A chain begins with a *snapshot* of all keys. Each of its points has the edits since the point
+//! before it, and the first, the *base*, those since the snapshot. No chain needs a file of another.
+//!
+//! * The files: `format.rs` and `store.rs`. `index.rs` lists them and reads their headers.
+//! * Writing: `archiver.rs` has the loops. `snapshot.rs` and `capture.rs` read from the cluster (`source.rs`) into files (`output.rs`).
+//! * Deleting: `retention.rs` decides.
+//! * Reading: `timeline.rs` finds points and what is missing, and `replay.rs` turns a point into a backup.
+//! * The commands: `commands.rs`.
+
+mod archiver;
+mod capture;
+mod commands;
+mod format;
+mod in_memory;
+mod index;
+mod output;
+mod replay;
+mod retention;
+mod snapshot;
+mod source;
+mod store;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+pub(crate) use commands::{exists_at, follow, forget, list, open_point, verify};
+pub use in_memory::{ArchivedPoint, InMemoryArchive};
+pub(crate) use timeline::Wanted;

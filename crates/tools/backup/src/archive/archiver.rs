@@ -1,0 +1,674 @@
+//! The loops of `rivermark backup --follow`. They share one thread.
+//!
+//! One stores a point at each interval. One writes the snapshot of the next chain while the present chain goes on. One checks that the
+//! present chain's files still exist, and deletes old ones. One reports to the cluster, which admits only one archiver.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, bail, ensure};
+use rivermark_commands::point::{PointError, Selection};
+use rivermark_output::{human, say, say_err};
+use rivermark_raft::mutants::{self, Mutant};
+use rivermark_standby::messages::{Point, PointRequest};
+use rivermark_types::limits::POINT_IDLE_MS_MAX;
+use rivermark_types::{KeyPosition, UnixMillis};
+use rivermark_wire::backup as wire;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::capture::Capture;
+use super::format::{BadFile, Defect, Header, Name, Part, Previous, Record, Sequence, Snapshot};
+use super::index::{Index, in_parallel};
+use super::output::{Conflict, Output, Records, compress};
+use super::retention::{ChainSize, expired_files, needs_new_base};
+use super::snapshot::SnapshotWriter;
+use super::source::Source;
+use super::store::Store;
+use super::timeline::{Timeline, chain_up_to};
+use crate::remote::is_permanent;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(120);
+const KEEP_INTERVAL: Duration = Duration::from_millis(POINT_IDLE_MS_MAX / 4);
+/// A point without changes is stored this often, so that the archive alone shows up to when it is complete.
+const UNCHANGED_POINT_INTERVAL: Duration = Duration::from_secs(600);
+const FIRST_RETRY_AFTER: Duration = Duration::from_millis(100);
+const POINT_RETRY_MAX: Duration = Duration::from_secs(2);
+const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(300);
+/// So many failures in a row are no failover any more.
+const FAILURES_TOLERATED: u32 = 8;
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(30);
+/// The time between two listings is at least this many times as long as one has taken.
+const MAINTENANCE_INTERVAL_FACTOR: u32 = 100;
+const DELETIONS_AT_ONCE: usize = 16;
+
+#[derive(Clone, Debug)]
+pub(super) struct Options {
+    pub location: String,
+    pub interval: Duration,
+    /// `None` to delete nothing.
+    pub keep_days: Option<u32>,
+    /// For snapshots. Points must keep up with the clients.
+    pub mib_per_second: u32,
+    /// No chain ends for its size before it has this one.
+    pub chain_bytes_min: u64,
+    /// How long another archiver must be silent before this one replaces it.
+    pub takeover_after: Duration,
+}
+
+pub(super) struct Archiver<'a, S> {
+    source: &'a S,
+    output: Output,
+    options: Options,
+    id: u64,
+    state: RefCell<State>,
+    /// Wakes the loop of snapshots.
+    chain_changed: Notify,
+    /// Wakes the loop of points.
+    snapshot_written: Notify,
+    /// Wakes the loop of reports.
+    point_stored: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` while there is none that can be continued.
+    chain: Option<OpenChain>,
+    /// The number of the last chain that has a point.
+    last_chain: u32,
+    /// The last point in the archive that can be read, and the time of the last point that equalled it.
+    last: Option<(Header, UnixMillis)>,
+    /// When a point is to be stored even if nothing has changed. `None` for the next one.
+    must_store_at: Option<Instant>,
+    /// What the next chain begins with, once it is written.
+    next_base: Option<Parent>,
+    /// The time up to which the archive is complete, on the cluster's clock and on this one.
+    complete_at: Option<(UnixMillis, Instant)>,
+    point_problem: String,
+    snapshot_problem: String,
+    maintenance_problem: String,
+}
+
+struct OpenChain {
+    next: Parent,
+    began_at: UnixMillis,
+    size: ChainSize,
+    files: BTreeSet<Name>,
+}
+
+/// What a point builds on.
+#[derive(Clone)]
+struct Parent {
+    /// That of the new point.
+    sequence: Sequence,
+    snapshot: Rc<Snapshot>,
+    /// 0 if the snapshot is from several points.
+    point: u64,
+}
+
+impl State {
+    /// A base ends the present chain. A delta of a chain that was given up meanwhile does not bring it back.
+    fn add(&mut self, header: &Header) {
+        if let Some(snapshot) = &header.snapshot {
+            let next = Parent {
+                sequence: header.sequence,
+                snapshot: Rc::new(snapshot.clone()),
+                point: header.point,
+            };
+            let size = ChainSize {
+                snapshot_bytes: snapshot.parts.iter().map(|part| part.bytes).sum(),
+                ..ChainSize::default()
+            };
+            self.chain = Some(OpenChain { next, began_at: header.time, size, files: BTreeSet::new() });
+        }
+        if let Some(chain) = &mut self.chain {
+            (chain.next.sequence, chain.next.point) = (header.sequence.next(), header.point);
+            chain.files.extend(header.files());
+            chain.size.deltas += 1;
+            chain.size.delta_bytes +=
+                header.parts.iter().map(|part| part.bytes).sum::<u64>() + header.body.bytes;
+            chain.size.has_edits |= header.has_edits;
+            chain.size.age_ms = header.time.since_ms(chain.began_at);
+        }
+        self.last_chain = self.last_chain.max(header.sequence.chain);
+        self.last = Some((header.clone(), header.time));
+    }
+
+    /// Whether storing a point without records would tell a restore nothing.
+    fn is_redundant(&self, header: &Header) -> bool {
+        header.compared.is_empty()
+            && self.last.as_ref().is_some_and(|(last, _)| !header.has_loss_since(last))
+            && self.must_store_at.is_some_and(|at| Instant::now() < at)
+    }
+}
+
+impl<'a, S: Source> Archiver<'a, S> {
+    /// Checks the archive, and becomes the cluster's archiver.
+    pub async fn start(source: &'a S, store: Arc<dyn Store>, options: Options) -> anyhow::Result<Self> {
+        let archiver = Self {
+            source,
+            output: Output::new(store, options.keep_days.is_some()),
+            options,
+            id: rand::random(),
+            state: RefCell::default(),
+            chain_changed: Notify::new(),
+            snapshot_written: Notify::new(),
+            point_stored: Notify::new(),
+        };
+        archiver.load().await?;
+        if let Some(other) = archiver.register(None).await? {
+            say!("another archiver was writing to {}: waiting to see whether it still does", other.location);
+            sleep(archiver.options.takeover_after).await;
+            if let Some(other) = archiver.register(Some(other.reported_at_ms)).await? {
+                bail!(
+                    "another archiver is writing to {}, and a cluster has only one: stop that one first",
+                    other.location
+                );
+            }
+        }
+        Ok(archiver)
+    }
+
+    /// Returns only if a person is needed.
+    pub async fn run(&self) -> anyhow::Result<Infallible> {
+        tokio::select! {
+            biased;
+            result = Box::pin(self.report_forever()) => result,
+            result = Box::pin(self.store_points()) => result,
+            never = Box::pin(self.write_snapshots()) => match never {},
+            never = Box::pin(self.maintain_forever()) => match never {},
+        }
+    }
+
+    /// Lets the next archiver begin at once.
+    pub async fn stop(&self) {
+        // If this fails, the next one waits a few seconds.
+        let _ = self.source.report(wire::ArchiveReport { is_last: true, ..self.report() }).await;
+    }
+
+    async fn load(&self) -> anyhow::Result<()> {
+        let read = |store: &dyn Store| {
+            let index = Index::list(store)?;
+            let mut timeline = Timeline::new(store, &index, now());
+            // Even if the last chain is unreadable, the archive may be that of another cluster.
+            while timeline.read_chain(None)? && timeline.entries.iter().all(Result::is_err) {}
+            Ok(timeline.entries)
+        };
+        let location = &self.options.location;
+        let entries = self.output.with_store(read).await.with_context(|| format!("cannot use {location}"))?;
+        if let Some(bad) =
+            entries.iter().filter_map(|entry| entry.as_ref().err()).find(|bad| bad.defect == Defect::TooNew)
+        {
+            bail!("cannot continue {location}: {bad}");
+        }
+        let last = entries.iter().flatten().next_back();
+        if let Some(last) = last {
+            ensure!(
+                last.cluster_id == self.source.cluster_id(),
+                "{location} is the archive of another cluster, which has the id {}. A restored cluster is a new one too: choose another \
+                 directory or prefix",
+                last.cluster_id.escape_ascii()
+            );
+        }
+        let mut state = self.state.borrow_mut();
+        (state.chain, state.must_store_at) = (None, None);
+        state.last = last.map(|last| (last.clone(), last.time));
+        match entries.len().checked_sub(1).map(|index| chain_up_to(&entries, index)) {
+            Some(Ok(chain)) => chain.into_iter().for_each(|header| state.add(header)),
+            Some(Err(bad)) => {
+                say_err!("warning: {bad}, so a new chain begins");
+                state.last_chain = bad.name.sequence.chain;
+            }
+            None => {}
+        }
+        let next_base = Sequence::base_of(state.last_chain + 1);
+        state.next_base.take_if(|base| base.sequence != next_base);
+        self.chain_changed.notify_one();
+        Ok(())
+    }
+
+    async fn register(&self, replaces: Option<u64>) -> anyhow::Result<Option<wire::OtherArchiver>> {
+        let began = Instant::now();
+        loop {
+            match self.source.report(wire::ArchiveReport { is_first: true, replaces, ..self.report() }).await
+            {
+                Ok(other) => return Ok(other),
+                Err(status) if is_permanent(&status) || began.elapsed() > REGISTRATION_TIMEOUT => {
+                    bail!("{}", status.message())
+                }
+                Err(_) => sleep(FIRST_RETRY_AFTER).await,
+            }
+        }
+    }
+
+    fn report(&self) -> wire::ArchiveReport {
+        let state = self.state.borrow();
+        let of_store = self.output.problem.borrow();
+        let first = |texts: &[&String]| {
+            texts.iter().find(|text| !text.is_empty()).map(ToString::to_string).unwrap_or_default()
+        };
+        wire::ArchiveReport {
+            archiver: self.id,
+            location: self.options.location.clone(),
+            interval_ms: self.options.interval.as_millis() as u64,
+            complete_at_ms: state.complete_at.map(|(time, _)| time.get()),
+            lag_ms: state.complete_at.map_or(0, |(_, at)| at.elapsed().as_millis() as u64),
+            problem: first(&[
+                &of_store,
+                &state.point_problem,
+                &state.snapshot_problem,
+                &state.maintenance_problem,
+            ]),
+            warning: first(&[&state.snapshot_problem, &state.maintenance_problem]),
+            ..Default::default()
+        }
+    }
+
+    async fn report_forever(&self) -> anyhow::Result<Infallible> {
+        loop {
+            let _ = timeout(REPORT_INTERVAL, self.point_stored.notified()).await;
+            // Points are stored even while the metadata shard is down.
+            while let Err(status) = self.report_once().await? {
+                sleep(if is_permanent(&status) { REPORT_INTERVAL } else { FIRST_RETRY_AFTER }).await;
+            }
+        }
+    }
+
+    async fn report_once(&self) -> anyhow::Result<Result<(), tonic::Status>> {
+        match self.source.report(self.report()).await {
+            Ok(Some(other)) => bail!("another archiver has taken over, and is writing to {}", other.location),
+            result => Ok(result.map(drop)),
+        }
+    }
+
+    async fn store_points(&self) -> anyhow::Result<Infallible> {
+        // The archiver before this one may have stored a point between the first look and the registration.
+        self.load().await?;
+        let mut failures = 0;
+        loop {
+            let Some(parent) = self.parent() else {
+                self.snapshot_written.notified().await;
+                continue;
+            };
+            let began = Instant::now();
+            let due = match self.store_point(&parent, failures).await {
+                Ok(()) => {
+                    failures = 0;
+                    if !std::mem::take(&mut self.state.borrow_mut().point_problem).is_empty() {
+                        say!("points are stored again");
+                    }
+                    began + self.options.interval
+                }
+                Err(error) => {
+                    failures += 1;
+                    self.note_failed_point(&parent, &error, failures).await?;
+                    Instant::now() + backoff(failures, POINT_RETRY_MAX)
+                }
+            };
+            let wait = async {
+                tokio::select! {
+                    () = sleep_until(due) => {}
+                    () = self.snapshot_written.notified() => {}
+                }
+            };
+            self.keeping(&[self.parent().map_or(0, |parent| parent.point)], wait).await;
+        }
+    }
+
+    fn parent(&self) -> Option<Parent> {
+        let state = self.state.borrow();
+        state.next_base.clone().or_else(|| state.chain.as_ref().map(|chain| chain.next.clone()))
+    }
+
+    async fn note_failed_point(
+        &self,
+        parent: &Parent,
+        error: &anyhow::Error,
+        failures: u32,
+    ) -> anyhow::Result<()> {
+        if error.is::<Conflict>() {
+            say_err!("warning: {error}");
+            return self.load().await;
+        }
+        let mut state = self.state.borrow_mut();
+        if let Some(bad) = error.downcast_ref::<BadFile>() {
+            say_err!("warning: {bad}, so a new chain begins");
+            if parent.sequence.is_base() {
+                state.next_base = None;
+            } else {
+                state.chain = None;
+            }
+            self.chain_changed.notify_one();
+        } else if failures > FAILURES_TOLERATED {
+            note(&mut state.point_problem, format!("cannot store a point: {}", explain(error)));
+        }
+        Ok(())
+    }
+
+    async fn store_point(&self, parent: &Parent, failures: u32) -> anyhow::Result<()> {
+        let asked_at = Instant::now();
+        let point = self.take(parent.snapshot.reader, parent.point, failures).await?;
+        let mut records = Records::new(&self.output, parent.sequence);
+        let mut header =
+            match self.keeping(&[parent.point, point.id], self.capture(parent, &point, &mut records)).await {
+                Ok(header) => header,
+                Err(error) => {
+                    records.discard_after(0).await;
+                    return Err(error);
+                }
+            };
+        if records.is_empty() && self.state.borrow().is_redundant(&header) {
+            if let Some((_, unchanged_until)) = &mut self.state.borrow_mut().last {
+                *unchanged_until = point.time;
+            }
+        } else {
+            let body = compress(records.rest).await?;
+            (header.parts, header.body) = (records.parts, Part::of(0, &body));
+            self.keeping(&[point.id], self.output.create(header.sequence.file(), header.encode_with(&body)))
+                .await?;
+            self.note_stored(&header);
+        }
+        let mut state = self.state.borrow_mut();
+        if state.chain.is_some() && state.complete_at.replace((point.time, asked_at)).is_none() {
+            say!("the archive is complete up to {} UTC", human::utc(point.time.get()));
+            self.point_stored.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Returns the header, without the places of the records.
+    async fn capture(
+        &self,
+        parent: &Parent,
+        point: &Point,
+        records: &mut Records<'_>,
+    ) -> anyhow::Result<Header> {
+        let Parent { sequence, snapshot, .. } = parent;
+        let metadata = self.source.metadata();
+        let capture = Capture { source: self.source, output: &self.output, point, mib_per_second: 0 };
+        let mut compared = capture.add_changes(parent.point, (sequence.chain, snapshot), records).await?;
+        if mutants::is_on(Mutant::ArchiveComparisonAsChanges) {
+            compared.clear();
+        }
+        let has_edits = !records.is_empty();
+        for fragment in &point.completion {
+            records.push(&Record::Completion(fragment.clone())).await?;
+        }
+        let last = self.state.borrow().last.clone();
+        if sequence.is_base() || last.as_ref().is_none_or(|(last, _)| last.epoch != metadata.epoch) {
+            records.push(&Record::Topology(metadata.topology)).await?;
+        }
+        let with_losses = point.shards.iter().filter(|shard| !shard.losses.is_empty());
+        Ok(Header {
+            sequence: *sequence,
+            cluster_id: self.source.cluster_id(),
+            cluster_version: metadata.version,
+            epoch: metadata.epoch,
+            point: point.id,
+            time: point.time,
+            interval_ms: self.options.interval.as_millis() as u64,
+            previous: last.map(|(last, unchanged_until)| Previous {
+                sequence: last.sequence,
+                point: last.point,
+                unchanged_until,
+            }),
+            losses: with_losses
+                .map(|it| (it.shard, it.losses.iter().map(|(_, at)| at.get()).fold(0, u64::wrapping_add)))
+                .collect(),
+            compared,
+            has_edits,
+            snapshot: sequence.is_base().then(|| Snapshot::clone(snapshot)),
+            ..Header::default()
+        })
+    }
+
+    fn note_stored(&self, header: &Header) {
+        let mut state = self.state.borrow_mut();
+        let has_loss = state.last.as_ref().is_some_and(|(last, _)| header.has_loss_since(last));
+        if has_loss {
+            say!("the cluster was flushed, or has lost data, before {} UTC", human::utc(header.time.get()));
+        }
+        // Only a later point without a loss shows that a flush has ended.
+        state.must_store_at = (!has_loss).then(|| Instant::now() + UNCHANGED_POINT_INTERVAL);
+        if header.sequence.is_base() {
+            state.next_base = None;
+            say!("stored the base of chain {}, with {}", header.sequence.chain, human::bytes(header.bytes()));
+        }
+        state.add(header);
+        self.chain_changed.notify_one();
+    }
+
+    async fn take(&self, reader: u64, base: u64, failures: u32) -> anyhow::Result<Point> {
+        self.source
+            .take(&PointRequest { reader, base, selection: Selection::default(), failures, keep: None })
+            .await
+    }
+
+    /// Keeps the cluster from giving up these points during some work. Not while the store fails, because a point keeps the disk space of
+    /// deleted entries in use.
+    async fn keeping<T>(&self, points: &[u64], work: impl Future<Output = T>) -> T {
+        let keep = async {
+            loop {
+                sleep(KEEP_INTERVAL).await;
+                for &point in points {
+                    if point != 0 && self.output.problem.borrow().is_empty() {
+                        let request = PointRequest {
+                            reader: 0,
+                            base: 0,
+                            selection: Selection::default(),
+                            failures: 0,
+                            keep: Some(point),
+                        };
+                        // The work meets the same fault, if it matters.
+                        let _ = self.source.take(&request).await;
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            done = Box::pin(work) => done,
+            never = keep => never,
+        }
+    }
+
+    async fn write_snapshots(&self) -> Infallible {
+        loop {
+            self.chain_changed.notified().await;
+            let sequence = {
+                let state = self.state.borrow();
+                let is_due = state
+                    .chain
+                    .as_ref()
+                    .is_none_or(|chain| needs_new_base(chain.size, self.options.chain_bytes_min));
+                if !is_due || state.next_base.is_some() {
+                    continue;
+                }
+                Sequence::base_of(state.last_chain + 1)
+            };
+            let base = self.write_snapshot(sequence).await;
+            let mut state = self.state.borrow_mut();
+            if sequence.chain == state.last_chain + 1 {
+                state.next_base = Some(base);
+                self.snapshot_written.notify_one();
+            }
+        }
+    }
+
+    /// After a failure it goes on from a later point, so that a large cluster gets its base even if leaders change meanwhile.
+    async fn write_snapshot(&self, sequence: Sequence) -> Parent {
+        let mut writer = SnapshotWriter::new(&self.output, sequence);
+        let mut failures = 0;
+        loop {
+            let position = writer.next;
+            let attempt = async {
+                let point = self.take(writer.snapshot.reader, 0, failures).await?;
+                let capture = Capture {
+                    source: self.source,
+                    output: &self.output,
+                    point: &point,
+                    mib_per_second: self.options.mib_per_second,
+                };
+                self.keeping(&[point.id], writer.write(&capture)).await.map(|()| point.id)
+            };
+            match attempt.await {
+                Ok(point) => {
+                    self.state.borrow_mut().snapshot_problem.clear();
+                    let point = if position == Some(KeyPosition::START) { point } else { 0 };
+                    return Parent { sequence, snapshot: Rc::new(writer.snapshot), point };
+                }
+                Err(error) => {
+                    failures = if writer.next == position { failures + 1 } else { 1 };
+                    if failures > FAILURES_TOLERATED {
+                        note(
+                            &mut self.state.borrow_mut().snapshot_problem,
+                            format!("cannot write a new base: {}", explain(&error)),
+                        );
+                    }
+                    // Without a chain, no point is stored meanwhile.
+                    let is_urgent = self.state.borrow().chain.is_none() && !is_unreadable(&error);
+                    sleep(backoff(failures, if is_urgent { POINT_RETRY_MAX } else { SNAPSHOT_RETRY_MAX }))
+                        .await;
+                }
+            }
+        }
+    }
+
+    async fn maintain_forever(&self) -> Infallible {
+        let mut bases = BTreeMap::new();
+        let mut failures = 0;
+        sleep(self.options.interval.min(MAINTENANCE_INTERVAL)).await;
+        loop {
+            let began = Instant::now();
+            let checked = self.check_files().await;
+            let pause = (began.elapsed() * MAINTENANCE_INTERVAL_FACTOR)
+                .clamp(MAINTENANCE_INTERVAL, UNCHANGED_POINT_INTERVAL);
+            let result = match (checked, self.options.keep_days) {
+                (Ok(Some((index, unused))), Some(days)) => {
+                    self.delete_old_files(index, unused, &mut bases, days).await
+                }
+                (checked, _) => checked.map(drop),
+            };
+            failures = if result.is_ok() { 0 } else { failures + 1 };
+            match result {
+                Ok(()) => self.state.borrow_mut().maintenance_problem.clear(),
+                Err(error) if failures > 1 => {
+                    note(&mut self.state.borrow_mut().maintenance_problem, format!("{error:#}"))
+                }
+                Err(_) => {}
+            }
+            sleep(if failures == 0 { pause } else { MAINTENANCE_INTERVAL }).await;
+        }
+    }
+
+    /// If the present chain is whole, returns the archive's files, and the parts that failed attempts have left in that chain.
+    async fn check_files(&self) -> anyhow::Result<Option<(Index, Vec<Name>)>> {
+        let Some((next, files)) =
+            self.state.borrow().chain.as_ref().map(|chain| (chain.next.sequence, chain.files.clone()))
+        else {
+            return Ok(None);
+        };
+        let index = self.output.with_store(Index::list).await?;
+        let mut state = self.state.borrow_mut();
+        if state.last_chain != next.chain {
+            return Ok(None);
+        }
+        let listed_chain = index.chain_before(u32::MAX).unwrap_or(0);
+        if let Some(name) = files.iter().find(|name| !index.0.contains_key(name)) {
+            say_err!("warning: {name} is missing, so a new chain begins");
+        } else if listed_chain > next.chain && state.next_base.is_none() {
+            // A base of an earlier archiver has arrived late, and a restore would take it for the latest point.
+            state.last_chain = listed_chain;
+        } else {
+            let unused = index
+                .files_of(next.chain)
+                .filter(|name| name.sequence < next && !files.contains(name))
+                .collect();
+            return Ok(Some((index, unused)));
+        }
+        state.chain = None;
+        self.chain_changed.notify_one();
+        Ok(None)
+    }
+
+    /// `bases` remembers the times of those that were intact.
+    async fn delete_old_files(
+        &self,
+        index: Index,
+        mut unused: Vec<Name>,
+        bases: &mut BTreeMap<u32, UnixMillis>,
+        days: u32,
+    ) -> anyhow::Result<()> {
+        // Both clocks must say that a chain is old.
+        let time =
+            self.state.borrow().last.as_ref().map_or(UnixMillis::default(), |(last, _)| last.time.min(now()));
+        let mut known = bases.clone();
+        let decide = move |store: &dyn Store| {
+            known.retain(|chain, _| index.0.contains_key(&Sequence::base_of(*chain).file()));
+            let unknown: Vec<_> =
+                index.points().filter(|it| it.is_base() && !known.contains_key(&it.chain)).collect();
+            known.extend(
+                index
+                    .headers(store, &unknown)?
+                    .into_iter()
+                    .flatten()
+                    .map(|base| (base.sequence.chain, base.time)),
+            );
+            let expired = expired_files(&index, &known, time, days);
+            Ok((known, expired))
+        };
+        let (known, mut expired) = self.output.with_store(decide).await?;
+        *bases = known;
+        let count = expired.len() as u64;
+        expired.append(&mut unused);
+        let delete = move |store: &dyn Store| {
+            // The file of a point goes after those of all later points, and before its parts.
+            let of_parts = |first: &Name, second: &Name| first.part.is_some() && second.part.is_some();
+            let mut batches = expired.chunk_by(of_parts).flat_map(|names| names.chunks(DELETIONS_AT_ONCE));
+            batches.try_for_each(|names| {
+                in_parallel(names, |name| store.delete(&name.to_string())).into_iter().collect()
+            })
+        };
+        self.output
+            .with_store(delete)
+            .await
+            .context("cannot delete old files (allow that, or use --keep-days off)")?;
+        if count > 0 {
+            say!("deleted {}", crate::report::counted(count, "old file", "old files"));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn now() -> UnixMillis {
+    UnixMillis::new(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)
+}
+
+fn backoff(failures: u32, max: Duration) -> Duration {
+    (FIRST_RETRY_AFTER * 2u32.pow(failures.saturating_sub(1).min(16))).min(max)
+}
+
+fn is_unreadable(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(PointError::Unreadable(_)))
+}
+
+fn explain(error: &anyhow::Error) -> String {
+    if is_unreadable(error) {
+        format!("{error}. `rivermark doctor` names the fix")
+    } else {
+        format!("{error:#}")
+    }
+}
+
+/// Prints a problem only when it changes.
+fn note(known: &mut String, problem: String) {
+    if *known != problem {
+        say_err!("retrying: {problem}");
+        *known = problem;
+    }
+}
