@@ -29,7 +29,7 @@ RUN target="$(rustc --print host-tuple)" \
     && find crates -name '*.rs' -exec touch {} + \
     && touch -t 200001010000 crates/core/lua/build.rs \
     && cargo build --profile "$PROFILE" --locked --target "$target" --bin rivermark \
-    && mkdir -p /image/data /image/secret /image/tmp /image/etc/rivermark /image/etc/ssl/certs \
+    && mkdir -p /image/archive /image/data /image/secret /image/tmp /image/etc/rivermark /image/etc/ssl/certs \
     && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ \
     && cp deploy/image.toml /image/etc/rivermark/rivermark.toml \
     && cp "target/$target/$PROFILE/rivermark" /image/rivermark \

@@ -2,6 +2,7 @@
 #
 #   docker compose up -d --wait                      RESP on 6379, 6380, 6381 and (router) 6390; the console on 8379
 #   docker compose up -d node-4                      a spare node, which `rivermark cluster add-node` adds
+#   docker compose up -d archive                     a continuous archive, in the volume `archive`
 #   docker compose run --rm chaos                    a chaos run on a cluster of its own
 #   docker compose --profile observability up -d     Prometheus on 9090, Grafana on 3000
 #
@@ -148,6 +149,18 @@ services:
       - 127.0.0.1:${RIVERMARK_PORT_ROUTER:-6390}:6378
       - 127.0.0.1:${RIVERMARK_HTTP_PORT_ROUTER:-8390}:8379
 
+  # To undo a FLUSHALL: docker compose run --rm archive restore --archive /archive --before-flush --merge
+  archive:
+    <<: *node
+    profiles: [archive]
+    command: ["backup", "--follow", "/archive"]
+    environment:
+      RIVERMARK_ADDRESS: node-1:8379,node-2:8379,node-3:8379
+      RIVERMARK_CLUSTER_SECRET_FILE: /secret/cluster-secret
+      TMPDIR: /data
+    healthcheck: { disable: true }
+    volumes: ["secret:/secret:ro", "archive:/archive"]
+
   # Runs its own cluster and load in one container, and does not touch the nodes above.
   chaos:
     <<: *image
@@ -195,5 +208,6 @@ volumes:
   node-3:
   node-4:
   router:
+  archive:
   prometheus:
   grafana:

@@ -131,6 +131,16 @@ backup:
     storageClass: ""
     accessModes: [ReadWriteOnce]
 
+archive:
+  # A Deployment keeps a continuous archive here: s3://BUCKET/PREFIX, or a directory in `jobs.extraVolumeMounts`. Empty: none.
+  location: ""
+  # The time between two points.
+  every: 10s
+  # How long one base of each day is kept, or "off" to delete nothing.
+  keepDays: 14
+  # Such as ["--mib-per-second", "50"].
+  extraArgs: []
+
 restore:
   # Backups to restore at installation: names of files on the backup volume, or s3://BUCKET/KEY. Helm waits for that, so give it
   # a `--timeout` that is long enough. Where the chart is only rendered, empty the list afterwards.
@@ -138,7 +148,7 @@ restore:
   # Such as ["--match", "orders:*"].
   extraArgs: []
 
-# The pods that scale, back up, restore and test. They share `nodeSelector`, `tolerations` and the security contexts with the nodes.
+# The pods that scale, back up, archive, restore and test. They share `nodeSelector`, `tolerations` and the security contexts with the nodes.
 jobs:
   resources:
     requests:

@@ -488,3 +488,17 @@ tests:
             exp_annotations:
               summary: "The standby's follower has stopped (cluster west)"
               description: "Read the output of `rivermark import --standby`, and start it again."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_cluster_findings{cluster="east", kind="archive-behind"}', values: 0x4 1x5 0x5 }
+    alert_rule_test:
+      - { alertname: RivermarkArchiveBehind, eval_time: 4m, exp_alerts: [] }
+      - alertname: RivermarkArchiveBehind
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: east }
+            exp_annotations:
+              summary: "The archive has no recent point (cluster east)"
+              description: "`rivermark cluster status` shows the age and the cause."
+      - { alertname: RivermarkArchiveBehind, eval_time: 12m, exp_alerts: [] }

@@ -36,6 +36,7 @@ VALUES: dict[str, Resource] = {
         "networkPolicy": {"httpFrom": [{"namespaceSelector": {}}], "clientsFrom": [{"podSelector": {}}]},
         "metrics": {name: {"enabled": True} for name in ("serviceMonitor", "prometheusRule", "dashboard")},
         "backup": {"enabled": True},
+        "archive": {"location": "s3://b/prod", "keepDays": "off"},
         "restore": {"files": ["a.backup", "s3://b/c"], "extraArgs": ["--match", TEXT]},
     },
 }
@@ -160,6 +161,16 @@ def test_text_stays_text(helm: Path) -> None:
     assert arguments == ["restore", "--match", TEXT, "/backups/a.backup", "s3://b/c"]
 
 
+def test_one_archiver_runs_at_a_time(helm: Path) -> None:
+    deployment = find(render(helm, VALUES["everything"]), "Deployment", "archive")["spec"]
+    assert (deployment["replicas"], deployment["strategy"]) == (1, {"type": "Recreate"})
+    pod = deployment["template"]
+    assert deployment["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    assert pod["spec"]["restartPolicy"] == "Always"
+    (archiver,) = pod["spec"]["containers"]
+    assert archiver["args"] == ["backup", "--follow", "s3://b/prod", "--every", "10s", "--keep-days", "off"]
+
+
 @pytest.mark.parametrize("label", ["", TEXT])
 def test_the_label_of_the_cluster_can_be_set(helm: Path, label: str) -> None:
     values = VALUES["everything"] | {"metrics": {"serviceMonitor": {"enabled": True, "clusterLabel": label}}}
@@ -203,6 +214,8 @@ def test_the_default_image_is_this_release() -> None:
         ("metrics.serviceMonitor.enabled=true", "networkPolicy.httpFrom"),
         ("preStopSeconds=60", "terminationGracePeriodSeconds"),
         ("restore.files={a.backup}", "no backup volume"),
+        ("archive.location=/archive", "no volume is mounted"),
+        ("archive.location=s3:/b", "archive.location"),
     ],
 )
 def test_bad_values_are_refused(helm: Path, values: str, error: str) -> None:

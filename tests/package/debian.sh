@@ -69,12 +69,15 @@ eventually() {
 systemd-run --unit west rivermark dev --nodes 1 --shards 1 --port 6479 --data-dir /var/lib/west
 rivermark health --wait-seconds 60 --address 127.0.0.1:8479
 echo 'STANDBY_ARGUMENTS=127.0.0.1:6379 --to 127.0.0.1:6479' >/etc/rivermark/standby.env
-systemctl enable --now rivermark-standby
+systemctl enable --now rivermark-standby rivermark-archive
+eventually 'journalctl --unit rivermark-archive | grep -q "the archive is complete"'
 eventually 'journalctl --unit rivermark-standby | grep -q "The copy is complete"'
 follower=$(systemctl show --value --property ExecMainPID rivermark-standby)
 dpkg --install /package.deb
 [ "$(systemctl show --value --property ExecMainPID rivermark-standby)" != "$follower" ] || fail "the upgrade left the follower running"
 eventually '[ "$(journalctl --unit rivermark-standby | grep -c "The copy is complete")" -ge 2 ]'
+eventually '[ "$(journalctl --unit rivermark-archive | grep -c "the archive is complete")" -ge 2 ]'
+rivermark backup --verify /var/lib/rivermark-archive | grep "OK: 1 stream with 2 entries"
 rivermark promote --address 127.0.0.1:8479
 [ "$(redis-cli -e -p 6479 XLEN orders)" = 2 ]
 eventually 'systemctl --quiet is-failed rivermark-standby'

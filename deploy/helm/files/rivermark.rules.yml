@@ -68,6 +68,14 @@ groups:
           summary: "No backup has finished for 36 hours{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Run `rivermark backup` by hand and read its error."
 
+      - alert: RivermarkArchiveBehind
+        expr: max by (cluster) (rivermark_cluster_findings{kind="archive-behind"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive has no recent point{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "`rivermark cluster status` shows the age and the cause."
+
       - alert: RivermarkStandbyBehind
         expr: max by (cluster) (rivermark_cluster_findings{kind="standby-behind"}) > 0
         for: 1m

@@ -34,6 +34,9 @@
 {{- if and (include "rivermark.restoresFromVolume" .) (not $values.backup.enabled) (not $values.backup.persistence.existingClaim) }}
 {{- fail "restore.files names a file, but there is no backup volume: set backup.persistence.existingClaim, or use s3://BUCKET/KEY" }}
 {{- end }}
+{{- if and (hasPrefix "/" ($values.archive.location | default "")) (not $values.jobs.extraVolumeMounts) }}
+{{- fail "archive.location is a directory, but no volume is mounted there: set jobs.extraVolumes and jobs.extraVolumeMounts, or use s3://BUCKET/PREFIX" }}
+{{- end }}
 {{- include "rivermark.checkConfig" . }}
 {{- end }}
 

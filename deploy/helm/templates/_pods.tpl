@@ -90,7 +90,7 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  restartPolicy: Never
+  restartPolicy: {{ .restartPolicy | default "Never" }}
   {{- if not .isHook }}
   serviceAccountName: {{ include "rivermark.serviceAccountName" $root | quote }}
   {{- end }}

@@ -92,7 +92,7 @@ pub fn build_image(binary: &Path, tag: &str) -> Result<()> {
     let context = target_directory().join("image");
     remove_directory(&context)?;
     // A volume that is mounted on one of these directories takes its owner, since the node does not run as root.
-    for directory in ["data", "secret", "tmp"] {
+    for directory in ["archive", "data", "secret", "tmp"] {
         std::fs::create_dir_all(context.join(directory))?;
     }
     let configuration = context.join("etc/rivermark");

@@ -53,7 +53,12 @@ fn place_services(tree: &Path) -> Result<()> {
     let unit = source("systemd/rivermark.service")?;
     let units = tree.join("usr/lib/systemd/system");
     place(unit.as_bytes(), &units.join("rivermark.service"), 0o644)?;
-    for name in ["rivermark-backup.service", "rivermark-backup.timer", "rivermark-standby.service"] {
+    for name in [
+        "rivermark-archive.service",
+        "rivermark-backup.service",
+        "rivermark-backup.timer",
+        "rivermark-standby.service",
+    ] {
         place(source(&format!("systemd/{name}"))?.as_bytes(), &units.join(name), 0o644)?;
     }
     place(template_unit(&unit)?.as_bytes(), &units.join("rivermark@.service"), 0o644)?;

@@ -21,6 +21,7 @@ pub fn build(packaging: &Packaging) -> Result<PathBuf> {
         "LICENSE",
         "deploy/rivermark.toml",
         "deploy/systemd/rivermark.service",
+        "deploy/systemd/rivermark-archive.service",
         "deploy/systemd/rivermark-backup.service",
         "deploy/systemd/rivermark-backup.timer",
         "deploy/systemd/rivermark-standby.service",

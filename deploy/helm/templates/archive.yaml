@@ -1,0 +1,17 @@
+{{- $archive := .Values.archive }}
+{{- if $archive.location }}
+{{- $args := concat (list "backup" "--follow" $archive.location "--every" $archive.every "--keep-days" (toString $archive.keepDays)) $archive.extraArgs }}
+{{- $pod := dict "root" . "component" "archive" "args" $args "address" (include "rivermark.httpAddress" .) "waitSeconds" 3600 "restartPolicy" "Always" -}}
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{- include "rivermark.metadata" (dict "root" . "suffix" "archive" "component" "archive") | nindent 2 }}
+spec:
+  replicas: 1
+  # A cluster admits only one archiver.
+  strategy: {type: Recreate}
+  selector:
+    matchLabels:
+      {{- include "rivermark.releaseSelector" . | nindent 6 }}
+      app.kubernetes.io/component: archive
+  template: {{- include "rivermark.jobPod" $pod | nindent 4 }}
+{{- end }}
