@@ -114,8 +114,6 @@ fn a_flushall_under_load_is_undone() {
             let began = now_ms();
             send(&cluster, "FLUSHALL");
             let flushed = began..now_ms();
-            archiver.catch_up(&cluster);
-            operator.succeeds(&cluster, "backup --list archive", "flush or recovery");
             (
                 flushed,
                 operator.succeeds(
@@ -155,6 +153,52 @@ fn a_flushall_under_load_is_undone() {
 }
 
 #[test]
+fn the_latest_flush_is_undone_only_in_its_databases_even_if_no_point_has_it() {
+    let cluster = Cluster::start(1, 2);
+    let operator = Operator::new();
+    send(&cluster, "RPUSH flushed-on-purpose job");
+    let archiver = Archiver::start(operator.command(&cluster, FOLLOW));
+    archiver.catch_up(&cluster);
+    send(&cluster, "FLUSHALL");
+    archiver.catch_up(&cluster);
+    archiver.catch_up(&cluster);
+    send(&cluster, "RPUSH finished job \n SELECT 2 \n SET precious 1");
+    archiver.catch_up(&cluster);
+    archiver.stop();
+    send(&cluster, "LPOP finished \n SELECT 2 \n FLUSHDB");
+    let printed = operator.succeeds(
+        &cluster,
+        "restore --archive archive --before-flush --merge",
+        "flush or recovery of database 2",
+    );
+    assert!(printed.contains("there was an earlier one too"), "{printed}");
+    assert_eq!(
+        ["DBSIZE", "SELECT 2 \n EXISTS precious"].map(|lines| send(&cluster, lines)),
+        [0, 1].map(Reply::Integer)
+    );
+    operator.succeeds(
+        &cluster,
+        "restore --archive archive --before-flush --merge --db 0",
+        "restored 1 value",
+    );
+    assert_eq!(send(&cluster, "KEYS *"), Reply::Array(vec![Reply::Bulk("flushed-on-purpose".into())]));
+}
+
+#[test]
+fn the_archive_of_an_idle_cluster_ages_once_its_directory_is_gone() {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    let archiver = Archiver::start(operator.command(&cluster, FOLLOW));
+    archiver.catch_up(&cluster);
+    fs::remove_dir_all(operator.path("archive")).expect("it exists");
+    let is_reported =
+        |cluster: &Cluster| cluster.status(0)["archive"]["problem"].to_string().contains("directory is gone");
+    assert!((0..3).any(|_| cluster.poll_until(is_reported)), "{}", archiver.output());
+    cluster
+        .wait_until("the archive ages", |cluster| cluster.metric(0, "rivermark_archive_age_seconds") > 4.0);
+}
+
+#[test]
 fn an_archive_outlasts_failovers_resharding_restarts_and_its_cluster() {
     let mut source = Cluster::start(3, 2);
     let operator = Operator::new();
@@ -191,6 +235,7 @@ fn an_archive_outlasts_failovers_resharding_restarts_and_its_cluster() {
     operator.fails(&target, FOLLOW, "is the archive of another cluster");
     operator.fails(&target, "restore archive", "write --archive before it");
     operator.fails(&target, "restore --archive archive --at 2020-01-01", "Its points are from 20");
+    operator.fails(&target, "restore --archive archive --at 2200-01-01", "in the future");
     operator.succeeds(&target, "restore --archive archive", "2 users and 2 changed settings");
     let of_values = [
         "MGET string while-killed {a}count",
@@ -222,6 +267,7 @@ fn a_wrong_retention_is_undone_and_a_stopped_archiver_is_reported() {
     let archiver = Archiver::start(operator.command(&cluster, FOLLOW));
     let before = archiver.catch_up(&cluster);
     operator.fails(&cluster, "backup --follow elsewhere", "another archiver is writing to");
+    assert!(!operator.path("elsewhere").exists());
     send(&cluster, "XCFGSET orders RETAIN-AGE 1");
     cluster.wait_until("the entries are gone", |cluster| send(cluster, "XLEN orders") == Reply::Integer(0));
     send(&cluster, "XCFGSET orders RETAIN-AGE 0 \n XADD orders * n 3");
@@ -332,6 +378,7 @@ fn mistyped_arguments_are_refused() {
         ("backup --list .", 1, "has no point of an archive"),
         ("restore --archive missing", 1, "cannot use missing"),
         ("restore --archive a --at yesterday", 2, "nor a duration"),
+        ("restore --db 16 file", 2, "from 0 to 15"),
         ("restore --before-flush file", 2, "cannot be used with"),
     ] {
         ends(&mut operator.command(&cluster, line), code, expected);

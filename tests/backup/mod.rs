@@ -1,7 +1,7 @@
 //! `rivermark backup` and `rivermark restore` with real clusters.
 
 mod archive;
-mod archiver;
+pub(crate) mod archiver;
 mod benchmark;
 mod bucket;
 mod compare;
@@ -11,7 +11,7 @@ mod existing;
 mod faults;
 mod merge;
 mod migration;
-mod operator;
+pub(crate) mod operator;
 mod queues;
 mod refusals;
 mod resharding;

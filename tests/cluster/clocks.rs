@@ -64,6 +64,30 @@ fn a_time_that_is_ahead_keeps_running_holds_up_resharding_and_is_reset_for_good(
 }
 
 #[test]
+fn a_standby_is_not_archived_nor_promoted_while_its_time_is_ahead() {
+    let cluster = Cluster::start_with(1, 1, "enable-debug-command = \"yes\"");
+    let operator = crate::backup::operator::Operator::new();
+    for line in ["XSTANDBY FOLLOW 7 0 east:6379 id all v1", &format!("DEBUG SET-CLOCK-SKEW {HOUR_MS}")] {
+        assert!(!run(&cluster, line).is_error(), "{line}");
+    }
+    operator.fails(&cluster, "backup --follow archive", "the cluster is a standby");
+    // A change of the role is an entry in the shard's log, which takes the wrong time.
+    let epoch = run(&cluster, "XSTANDBY INFO").items()[3].clone();
+    let Reply::Integer(epoch) = epoch else { panic!("{epoch:?}") };
+    for line in [&format!("XSTANDBY FOLLOW 8 {epoch} east:6379 id all v1"), "DEBUG SET-CLOCK-SKEW 0"] {
+        assert!(!run(&cluster, line).is_error(), "{line}");
+    }
+    let refusal = |cluster: &Cluster| {
+        let output = operator.command(cluster, "promote").output().expect("the binary runs");
+        assert!(!output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    cluster.wait_until("the time is the reason", |cluster| refusal(cluster).contains("reset-time"));
+    expect_success(&cluster.operate(&["reset-time"]));
+    assert!(refusal(&cluster).contains("incomplete"));
+}
+
+#[test]
 fn no_key_is_moved_restored_or_imported_into_a_shard_where_it_would_expire() {
     let cluster = Cluster::start_with(1, 2, "enable-debug-command = \"yes\"");
     let tool = |line: &str| {

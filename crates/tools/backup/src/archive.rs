@@ -6,8 +6,8 @@
 //! * The files: `format.rs` and `store.rs`. `index.rs` lists them and reads their headers.
 //! * Writing: `archiver.rs` has the loops. `snapshot.rs` and `capture.rs` read from the cluster (`source.rs`) into files (`output.rs`).
 //! * Deleting: `retention.rs` decides.
-//! * Reading: `timeline.rs` finds points and what is missing, and `replay.rs` turns a point into a backup.
-//! * The commands: `commands.rs`.
+//! * Reading: `reader.rs`. `timeline.rs` finds points, flushes (`losses.rs`) and what is missing. `replay.rs` makes a backup of a point.
+//! * The commands: `commands.rs`, with `report.rs`.
 
 mod archiver;
 mod capture;
@@ -15,8 +15,11 @@ mod commands;
 mod format;
 mod in_memory;
 mod index;
+mod losses;
 mod output;
+mod reader;
 mod replay;
+mod report;
 mod retention;
 mod snapshot;
 mod source;
@@ -25,6 +28,8 @@ mod store;
 mod tests;
 mod timeline;
 
-pub(crate) use commands::{exists_at, follow, forget, list, open_point, verify};
+pub(crate) use commands::{exists_at, follow, forget, list, verify};
 pub use in_memory::{ArchivedPoint, InMemoryArchive};
+pub(crate) use losses::Databases;
+pub(crate) use reader::Archive;
 pub(crate) use timeline::Wanted;

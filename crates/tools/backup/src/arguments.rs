@@ -7,6 +7,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use rivermark_input::{ConnectionArguments, duration};
 use rivermark_inspect::Position;
+use rivermark_types::DatabaseIndex;
+use rivermark_types::limits::DATABASES;
 
 const BACKUP_EXAMPLES: &str = "\
 Examples:
@@ -101,7 +103,7 @@ pub struct RestoreArguments {
     /// Restore the last point that is not after this time (UTC, unless it has an offset), or as long ago as 15m, 1h or 2d
     #[arg(long, value_name = "TIME", requires = "archive", conflicts_with_all = ["files", "abandon"], value_parser = Position::parse)]
     pub(crate) at: Option<Position>,
-    /// Restore the last point before the latest FLUSHALL or FLUSHDB
+    /// Restore the last point before the latest FLUSHALL or FLUSHDB. With --merge, only the flushed databases are restored
     #[arg(long, requires = "archive", conflicts_with_all = ["files", "abandon", "at"])]
     pub(crate) before_flush: bool,
     /// Prefix the name of every stream. The cluster may then hold other streams, and keeps its users and settings
@@ -110,6 +112,9 @@ pub struct RestoreArguments {
     /// Restore only the streams whose names match, as in KEYS, and no users or settings. May be repeated
     #[arg(long = "match", value_name = "PATTERN")]
     pub(crate) patterns: Vec<OsString>,
+    /// Restore only the keys of this database, and no users or settings. May be repeated
+    #[arg(long = "db", value_name = "N", conflicts_with = "abandon", value_parser = parse_database)]
+    pub(crate) databases: Vec<DatabaseIndex>,
     /// Restore only the streams that the cluster does not have, and no users or settings. Streams that exist stay unchanged
     #[arg(long)]
     pub(crate) skip_existing: bool,
@@ -152,6 +157,13 @@ impl KeepDays {
             Self::Days(days) => Some(days),
         }
     }
+}
+
+fn parse_database(text: &str) -> Result<DatabaseIndex, String> {
+    text.parse()
+        .ok()
+        .and_then(DatabaseIndex::new)
+        .ok_or_else(|| format!("write a number from 0 to {}", DATABASES - 1))
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {

@@ -13,6 +13,7 @@ mod restored;
 
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
@@ -27,7 +28,7 @@ use rivermark_raft::check_upgrade_window;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::{StreamKey, UnixMillis};
 
-use crate::archive::{self, Wanted};
+use crate::archive::{self, Archive, Databases, Wanted};
 use crate::arguments::RestoreArguments;
 use crate::catalog::Catalog;
 use crate::chain::{Chain, Policies};
@@ -100,27 +101,52 @@ impl Source<'_> {
     }
 }
 
-fn open(arguments: &RestoreArguments, selection: &Selection) -> anyhow::Result<Chain> {
-    let Some(location) = &arguments.archive else {
-        return match (Chain::open(&arguments.files), &arguments.files[..]) {
-            (Err(_), [path]) if archive::exists_at(path) => {
-                bail!("{} is an archive: write --archive before it", path.display())
-            }
-            (chain, _) => chain,
-        };
-    };
-    let wanted = match &arguments.at {
-        Some(position) => Wanted::At(UnixMillis::new(position.first.0.ms)),
-        None if arguments.before_flush => Wanted::BeforeFlush,
+fn open_files(paths: &[PathBuf]) -> anyhow::Result<Chain> {
+    match (Chain::open(paths), paths) {
+        (Err(_), [path]) if archive::exists_at(path) => {
+            bail!("{} is an archive: write --archive before it", path.display())
+        }
+        (chain, _) => chain,
+    }
+}
+
+/// Also returns the connection, which it may have used.
+async fn open_archive<'a>(
+    location: &Path,
+    arguments: &RestoreArguments,
+    selection: &mut Selection,
+    mut connecting: ConnectFuture<'a>,
+) -> anyhow::Result<(Chain, ConnectFuture<'a>)> {
+    /// As milliseconds, a smaller number would be a time before 1974.
+    const SECONDS_MAX: u64 = 100_000_000_000;
+    let mut archive = Archive::open(location)?;
+    let wanted = match arguments.at.as_ref().map(|position| position.first.0.ms) {
+        Some(seconds @ ..SECONDS_MAX) => Wanted::At(UnixMillis::new(seconds * 1000)),
+        Some(ms) => Wanted::At(UnixMillis::new(ms)),
+        None if arguments.before_flush => {
+            let operator = archive
+                .learn_flushes_from(RemoteCluster::connect(connecting, &arguments.cluster).await?)
+                .await?;
+            connecting = Box::pin(async { Ok(operator) });
+            Wanted::BeforeFlush(selection.databases)
+        }
         None => Wanted::Latest,
     };
-    archive::open_point(location, wanted, &|key| selection.contains(key))
+    let point = archive.find(wanted)?;
+    // In the other databases, a merge would bring back the jobs that have been finished since.
+    if arguments.merge {
+        selection.databases = selection.databases.intersection(point.flushed);
+    }
+    Ok((archive.read(&point, &|key| selection.contains(key))?, connecting))
 }
 
 async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> anyhow::Result<()> {
     let started = Instant::now();
-    let selection = Selection::of(arguments);
-    let chain = open(arguments, &selection)?;
+    let mut selection = Selection::of(arguments);
+    let (chain, connecting) = match &arguments.archive {
+        Some(location) => open_archive(location, arguments, &mut selection, connecting).await?,
+        None => (open_files(&arguments.files)?, connecting),
+    };
     let latest = chain.latest();
     if let Some(missing) = chain.missing() {
         bail!("{} is incremental and builds on {missing}: specify that file too", latest.name);
@@ -305,6 +331,7 @@ async fn abandon(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) ->
 struct Selection {
     prefix: Option<Bytes>,
     patterns: Vec<Bytes>,
+    databases: Databases,
     skip_existing: bool,
     no_retention: bool,
 }
@@ -317,18 +344,33 @@ impl Selection {
         Self {
             prefix: arguments.into.as_ref().map(bytes),
             patterns,
+            databases: arguments
+                .databases
+                .iter()
+                .copied()
+                .map(Databases::only)
+                .reduce(Databases::union)
+                .unwrap_or(Databases::ALL),
             skip_existing: arguments.skip_existing,
             no_retention: arguments.no_retention,
         }
     }
 
     fn includes_metadata(&self, mode: Mode) -> bool {
-        mode == Mode::Exclusive && self.prefix.is_none() && self.patterns.is_empty()
+        mode == Mode::Exclusive && self.prefix.is_none() && self.has_all_keys()
+    }
+
+    fn has_all_keys(&self) -> bool {
+        self.patterns.is_empty() && self.databases == Databases::ALL
     }
 
     /// Deterministic for the same selection from the same backup.
     fn id(&self, backup: u64) -> u64 {
+        // An earlier release, which has no `--db`, may have begun the restore.
+        let databases =
+            if self.databases == Databases::ALL { 0 } else { crc32c::crc32c(&encoded(&self.databases)) };
         backup
+            ^ u64::from(databases)
             ^ (u64::from(self.no_retention) * NO_RETENTION_ID)
             ^ u64::from(crc32c::crc32c_append(
                 crc32c::crc32c(&encoded(&self.prefix)),
@@ -337,7 +379,9 @@ impl Selection {
     }
 
     fn contains(&self, key: &StreamKey) -> bool {
-        self.patterns.is_empty() || self.patterns.iter().any(|pattern| glob_matches(pattern, key.name()))
+        self.databases.contains(key.database())
+            && (self.patterns.is_empty()
+                || self.patterns.iter().any(|pattern| glob_matches(pattern, key.name())))
     }
 
     fn streams(&self, catalog: &Catalog) -> impl Iterator<Item = io::Result<ListedStream>> {
@@ -351,7 +395,7 @@ impl Selection {
     /// # Errors
     /// Also if a pattern matches no key.
     fn bytes_in(&self, catalog: &Catalog) -> anyhow::Result<u64> {
-        if self.patterns.is_empty() {
+        if self.has_all_keys() {
             return Ok(catalog.record_bytes());
         }
         let mut unmatched = self.patterns.clone();
@@ -401,7 +445,7 @@ async fn find_conflict(remote: &RemoteCluster, source: &Source<'_>) -> anyhow::R
     for batch in source.batches() {
         if let Some(key) = first_existing(remote, &source.targets(&batch?)).await? {
             return Ok(Some(format!(
-                "the stream {} exists, so nothing was restored. Choose another prefix, delete the stream, or add \
+                "the key {} exists, so nothing was restored. Choose another prefix, delete the key, or add \
                  --skip-existing to restore only the missing streams",
                 stream_name(key)
             )));

@@ -1,10 +1,12 @@
 //! The loops of `rivermark backup --follow`. They share one thread.
 //!
 //! One stores a point at each interval. One writes the snapshot of the next chain while the present chain goes on. One checks that the
-//! present chain's files still exist, and deletes old ones. One reports to the cluster, which admits only one archiver.
+//! present chain's files are intact, and deletes old ones. One reports to the cluster, which admits only one archiver.
+
+mod maintenance;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,9 +25,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::capture::Capture;
 use super::format::{BadFile, Defect, Header, Name, Part, Previous, Record, Sequence, Snapshot};
-use super::index::{Index, in_parallel};
+use super::index::Index;
+use super::losses::losses_at;
 use super::output::{Conflict, Output, Records, compress};
-use super::retention::{ChainSize, expired_files, needs_new_base};
+use super::retention::{ChainSize, needs_new_base};
 use super::snapshot::SnapshotWriter;
 use super::source::Source;
 use super::store::Store;
@@ -42,10 +45,6 @@ const POINT_RETRY_MAX: Duration = Duration::from_secs(2);
 const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(300);
 /// So many failures in a row are no failover any more.
 const FAILURES_TOLERATED: u32 = 8;
-const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(30);
-/// The time between two listings is at least this many times as long as one has taken.
-const MAINTENANCE_INTERVAL_FACTOR: u32 = 100;
-const DELETIONS_AT_ONCE: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(super) struct Options {
@@ -98,7 +97,7 @@ struct OpenChain {
     next: Parent,
     began_at: UnixMillis,
     size: ChainSize,
-    files: BTreeSet<Name>,
+    files: BTreeMap<Name, Part>,
 }
 
 /// What a point builds on.
@@ -124,7 +123,7 @@ impl State {
                 snapshot_bytes: snapshot.parts.iter().map(|part| part.bytes).sum(),
                 ..ChainSize::default()
             };
-            self.chain = Some(OpenChain { next, began_at: header.time, size, files: BTreeSet::new() });
+            self.chain = Some(OpenChain { next, began_at: header.time, size, files: BTreeMap::new() });
         }
         if let Some(chain) = &mut self.chain {
             (chain.next.sequence, chain.next.point) = (header.sequence.next(), header.point);
@@ -142,7 +141,7 @@ impl State {
     /// Whether storing a point without records would tell a restore nothing.
     fn is_redundant(&self, header: &Header) -> bool {
         header.compared.is_empty()
-            && self.last.as_ref().is_some_and(|(last, _)| !header.has_loss_since(last))
+            && self.last.as_ref().is_some_and(|(last, _)| header.flushed_since(last).is_empty())
             && self.must_store_at.is_some_and(|at| Instant::now() < at)
     }
 }
@@ -403,7 +402,6 @@ impl<'a, S: Source> Archiver<'a, S> {
         if sequence.is_base() || last.as_ref().is_none_or(|(last, _)| last.epoch != metadata.epoch) {
             records.push(&Record::Topology(metadata.topology)).await?;
         }
-        let with_losses = point.shards.iter().filter(|shard| !shard.losses.is_empty());
         Ok(Header {
             sequence: *sequence,
             cluster_id: self.source.cluster_id(),
@@ -417,9 +415,7 @@ impl<'a, S: Source> Archiver<'a, S> {
                 point: last.point,
                 unchanged_until,
             }),
-            losses: with_losses
-                .map(|it| (it.shard, it.losses.iter().map(|(_, at)| at.get()).fold(0, u64::wrapping_add)))
-                .collect(),
+            losses: losses_at(point),
             compared,
             has_edits,
             snapshot: sequence.is_base().then(|| Snapshot::clone(snapshot)),
@@ -429,12 +425,12 @@ impl<'a, S: Source> Archiver<'a, S> {
 
     fn note_stored(&self, header: &Header) {
         let mut state = self.state.borrow_mut();
-        let has_loss = state.last.as_ref().is_some_and(|(last, _)| header.has_loss_since(last));
-        if has_loss {
-            say!("the cluster was flushed, or has lost data, before {} UTC", human::utc(header.time.get()));
+        let flushed = state.last.as_ref().map(|(last, _)| header.flushed_since(last)).unwrap_or_default();
+        if !flushed.is_empty() {
+            say!("flush or recovery of {flushed} before {} UTC", human::utc(header.time.get()));
         }
         // Only a later point without a loss shows that a flush has ended.
-        state.must_store_at = (!has_loss).then(|| Instant::now() + UNCHANGED_POINT_INTERVAL);
+        state.must_store_at = flushed.is_empty().then(|| Instant::now() + UNCHANGED_POINT_INTERVAL);
         if header.sequence.is_base() {
             state.next_base = None;
             say!("stored the base of chain {}, with {}", header.sequence.chain, human::bytes(header.bytes()));
@@ -537,111 +533,6 @@ impl<'a, S: Source> Archiver<'a, S> {
                 }
             }
         }
-    }
-
-    async fn maintain_forever(&self) -> Infallible {
-        let mut bases = BTreeMap::new();
-        let mut failures = 0;
-        sleep(self.options.interval.min(MAINTENANCE_INTERVAL)).await;
-        loop {
-            let began = Instant::now();
-            let checked = self.check_files().await;
-            let pause = (began.elapsed() * MAINTENANCE_INTERVAL_FACTOR)
-                .clamp(MAINTENANCE_INTERVAL, UNCHANGED_POINT_INTERVAL);
-            let result = match (checked, self.options.keep_days) {
-                (Ok(Some((index, unused))), Some(days)) => {
-                    self.delete_old_files(index, unused, &mut bases, days).await
-                }
-                (checked, _) => checked.map(drop),
-            };
-            failures = if result.is_ok() { 0 } else { failures + 1 };
-            match result {
-                Ok(()) => self.state.borrow_mut().maintenance_problem.clear(),
-                Err(error) if failures > 1 => {
-                    note(&mut self.state.borrow_mut().maintenance_problem, format!("{error:#}"))
-                }
-                Err(_) => {}
-            }
-            sleep(if failures == 0 { pause } else { MAINTENANCE_INTERVAL }).await;
-        }
-    }
-
-    /// If the present chain is whole, returns the archive's files, and the parts that failed attempts have left in that chain.
-    async fn check_files(&self) -> anyhow::Result<Option<(Index, Vec<Name>)>> {
-        let Some((next, files)) =
-            self.state.borrow().chain.as_ref().map(|chain| (chain.next.sequence, chain.files.clone()))
-        else {
-            return Ok(None);
-        };
-        let index = self.output.with_store(Index::list).await?;
-        let mut state = self.state.borrow_mut();
-        if state.last_chain != next.chain {
-            return Ok(None);
-        }
-        let listed_chain = index.chain_before(u32::MAX).unwrap_or(0);
-        if let Some(name) = files.iter().find(|name| !index.0.contains_key(name)) {
-            say_err!("warning: {name} is missing, so a new chain begins");
-        } else if listed_chain > next.chain && state.next_base.is_none() {
-            // A base of an earlier archiver has arrived late, and a restore would take it for the latest point.
-            state.last_chain = listed_chain;
-        } else {
-            let unused = index
-                .files_of(next.chain)
-                .filter(|name| name.sequence < next && !files.contains(name))
-                .collect();
-            return Ok(Some((index, unused)));
-        }
-        state.chain = None;
-        self.chain_changed.notify_one();
-        Ok(None)
-    }
-
-    /// `bases` remembers the times of those that were intact.
-    async fn delete_old_files(
-        &self,
-        index: Index,
-        mut unused: Vec<Name>,
-        bases: &mut BTreeMap<u32, UnixMillis>,
-        days: u32,
-    ) -> anyhow::Result<()> {
-        // Both clocks must say that a chain is old.
-        let time =
-            self.state.borrow().last.as_ref().map_or(UnixMillis::default(), |(last, _)| last.time.min(now()));
-        let mut known = bases.clone();
-        let decide = move |store: &dyn Store| {
-            known.retain(|chain, _| index.0.contains_key(&Sequence::base_of(*chain).file()));
-            let unknown: Vec<_> =
-                index.points().filter(|it| it.is_base() && !known.contains_key(&it.chain)).collect();
-            known.extend(
-                index
-                    .headers(store, &unknown)?
-                    .into_iter()
-                    .flatten()
-                    .map(|base| (base.sequence.chain, base.time)),
-            );
-            let expired = expired_files(&index, &known, time, days);
-            Ok((known, expired))
-        };
-        let (known, mut expired) = self.output.with_store(decide).await?;
-        *bases = known;
-        let count = expired.len() as u64;
-        expired.append(&mut unused);
-        let delete = move |store: &dyn Store| {
-            // The file of a point goes after those of all later points, and before its parts.
-            let of_parts = |first: &Name, second: &Name| first.part.is_some() && second.part.is_some();
-            let mut batches = expired.chunk_by(of_parts).flat_map(|names| names.chunks(DELETIONS_AT_ONCE));
-            batches.try_for_each(|names| {
-                in_parallel(names, |name| store.delete(&name.to_string())).into_iter().collect()
-            })
-        };
-        self.output
-            .with_store(delete)
-            .await
-            .context("cannot delete old files (allow that, or use --keep-days off)")?;
-        if count > 0 {
-            say!("deleted {}", crate::report::counted(count, "old file", "old files"));
-        }
-        Ok(())
     }
 }
 

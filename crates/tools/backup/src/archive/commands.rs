@@ -1,27 +1,27 @@
-//! `backup --follow`, `--list`, `--verify` and `--forget-archive`, and the first half of `restore --archive`.
+//! `backup --follow`, `--list`, `--verify` and `--forget-archive`.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail};
 use rivermark_cluster::Command;
 use rivermark_cluster::archive::ArchiveChange;
 use rivermark_commands::point::KeySummary;
 use rivermark_output::{human, say};
-use rivermark_types::{StreamKey, UnixMillis, versions};
+use rivermark_types::versions;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::archiver::{Archiver, Options, now};
-use super::format::{BadFile, Header, Record};
+use super::archiver::{Archiver, Options};
+use super::format::{Header, Record};
 use super::index::{Index, read_body, read_part};
+use super::reader::Archive;
 use super::replay::Edits;
+use super::report::describe;
 use super::source::RemoteSource;
 use super::store::{self, Store};
-use super::timeline::{Entry, Timeline, Wanted, chain_up_to, restorable, sequence_of};
+use super::timeline::{Entry, restorable, sequence_of};
 use crate::arguments::{BackupArguments, ClusterArguments, KeepDays};
 use crate::chain::Chain;
-use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::counted;
 
@@ -31,18 +31,15 @@ const KEEP_DAYS_DEFAULT: u32 = 14;
 const CHAIN_BYTES_MIN: u64 = 64 << 20;
 /// An archiver that runs reports at least twice in this time, even if a node hangs.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(7);
-/// The list shows a longer time without a point as a gap.
-const GAP_INTERVALS: u64 = 3;
-const GAP_MS_MIN: u64 = 3000;
 
 pub(crate) async fn follow(
-    location: &Path,
+    path: &Path,
     arguments: &BackupArguments,
     connecting: ConnectFuture<'_>,
 ) -> anyhow::Result<()> {
     let source = RemoteSource::new(RemoteCluster::connect(connecting, &arguments.cluster).await?);
-    store::create_directory(location)?;
-    let (store, location) = store::open(location)?;
+    let is_created = store::create_directory(path)?;
+    let (store, location) = store::open(path)?;
     let interval = arguments.every.unwrap_or(INTERVAL_DEFAULT);
     let options = Options {
         location: location.clone(),
@@ -52,7 +49,12 @@ pub(crate) async fn follow(
         chain_bytes_min: CHAIN_BYTES_MIN,
         takeover_after: TAKEOVER_AFTER,
     };
-    let archiver = Archiver::start(&source, store, options).await?;
+    let started = Archiver::start(&source, store, options).await;
+    if started.is_err() && is_created {
+        // This fails if another archiver has written to it meanwhile.
+        let _ = std::fs::remove_dir(path);
+    }
+    let archiver = started?;
     let [mut interrupt, mut terminate] = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
     say!("archiving to {location} every {}", human::exact_duration(interval.as_millis() as u64));
     tokio::select! {
@@ -85,113 +87,6 @@ pub(crate) fn exists_at(location: &Path) -> bool {
     store::open(location)
         .and_then(|(store, _)| Index::list(&*store))
         .is_ok_and(|index| index.points().next().is_some())
-}
-
-struct Archive {
-    store: Arc<dyn Store>,
-    name: String,
-    index: Index,
-}
-
-impl Archive {
-    fn open(location: &Path) -> anyhow::Result<Self> {
-        let (store, name) = store::open(location)?;
-        let index = Index::list_without_holes(&*store).with_context(|| format!("cannot use {name}"))?;
-        ensure!(
-            index.points().next().is_some(),
-            "{name} has no point of an archive: check the name, or wait until `rivermark backup --follow` has stored its first base"
-        );
-        Ok(Self { store, name, index })
-    }
-
-    fn entries(&self) -> anyhow::Result<Vec<Entry>> {
-        Timeline::whole(&*self.store, &self.index, now())
-    }
-
-    fn backup_of(&self, chain: &[&Header], is_wanted: &dyn Fn(&StreamKey) -> bool) -> anyhow::Result<Chain> {
-        let no_room = || {
-            format!(
-                "cannot write a temporary file in {} (set TMPDIR to use another directory)",
-                std::env::temp_dir().display()
-            )
-        };
-        let file = tempfile::tempfile().with_context(no_room)?;
-        let last = chain.last().expect("a chain has a base");
-        let file = Edits::read(&*self.store, chain, is_wanted)?.write_backup(file, last.point);
-        let file = file
-            .map_err(|error| if error.is::<std::io::Error>() { error.context(no_room()) } else { error })?;
-        Chain::of(vec![BackupFile::of(format!("the point of {}", exact(last.time)), file)?])
-    }
-
-    /// Adds the last point before a bad file to an error that is about one.
-    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        let (Some(bad), Ok(entries)) = (error.downcast_ref::<BadFile>(), self.entries()) else {
-            return error;
-        };
-        let advice = match restorable(&entries)
-            .flatten()
-            .take_while(|header| header.sequence < bad.name.sequence)
-            .last()
-        {
-            Some(header) => format!("The last point before it is restored by --at {}", exact(header.time)),
-            None => "No point before it can be restored".to_owned(),
-        };
-        anyhow!(
-            "{}/{bad}, so nothing was restored. {advice}. `rivermark backup --list` shows all points",
-            self.name
-        )
-    }
-
-    fn not_found(&self, wanted: Wanted) -> anyhow::Result<anyhow::Error> {
-        let entries = self.entries()?;
-        let times: Vec<_> = restorable(&entries).flatten().map(|header| exact(header.time)).collect();
-        let range = match times.first().zip(times.last()) {
-            Some((first, last)) => format!("Its points are from {first} to {last}"),
-            None => "None of its points can be restored: `rivermark backup --list` says why".to_owned(),
-        };
-        Ok(match wanted {
-            Wanted::At(time) => anyhow!("{} has no point at or before {}. {range}", self.name, exact(time)),
-            Wanted::Latest | Wanted::BeforeFlush => {
-                anyhow!(
-                    "{} shows no flush. If it has just happened, wait for the next point. Otherwise use --at. {range}",
-                    self.name
-                )
-            }
-        })
-    }
-}
-
-/// Prints the point's time, and returns the wanted keys as a backup in a temporary file.
-pub(crate) fn open_point(
-    location: &Path,
-    wanted: Wanted,
-    is_wanted: &dyn Fn(&StreamKey) -> bool,
-) -> anyhow::Result<Chain> {
-    let archive = Archive::open(location)?;
-    let mut timeline = Timeline::new(&*archive.store, &archive.index, now());
-    let found = timeline.find(wanted)?;
-    let entries = timeline.entries;
-    // The base that is left of an old chain may be the first point.
-    let Some(found) = found.or_else(|| first_before_flush(&entries, wanted)) else {
-        return Err(archive.not_found(wanted)?);
-    };
-    let chain = chain_up_to(&entries, found).map_err(|bad| archive.explain(bad.into()))?;
-    let point = chain[chain.len() - 1];
-    say!("the point of {} is restored from {}", exact(point.time), archive.name);
-    let next = entries.get(found + 1).and_then(|next| next.as_ref().ok()).filter(|next| next.follows(point));
-    if let Some(until) =
-        next.and_then(|next| next.previous).map(|it| it.unchanged_until).filter(|until| *until > point.time)
-    {
-        say!("nothing changed between then and {}", exact(until));
-    }
-    archive.backup_of(&chain, is_wanted).map_err(|error| archive.explain(error))
-}
-
-fn first_before_flush(entries: &[Entry], wanted: Wanted) -> Option<usize> {
-    match (wanted, entries) {
-        (Wanted::BeforeFlush, [Ok(first), Ok(second), ..]) if second.has_loss_since(first) => Some(0),
-        _ => None,
-    }
 }
 
 pub(crate) fn list(location: &Path) -> anyhow::Result<()> {
@@ -254,62 +149,10 @@ fn print_entries(archive: &Archive, mut entries: Vec<Entry>) -> anyhow::Result<(
     match entries.iter().filter(|entry| entry.is_err()).count() as u64 {
         0 => Ok(()),
         bad => bail!(
-            "{} has {}",
+            "{} has {}. Put back intact copies if you have them. If the last chain is affected, move its damaged files away: the \
+             archiver then begins a new chain",
             archive.name,
             counted(bad, "missing or damaged file", "missing or damaged files")
         ),
     }
-}
-
-/// A line for each run of points that can be restored, and for what lies between two runs.
-pub(super) fn describe(entries: &[Entry]) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut run: Vec<&Header> = Vec::new();
-    let mut earlier = None;
-    for (entry, point) in entries.iter().zip(restorable(entries)) {
-        let event = match entry {
-            Ok(header) => earlier.replace(header).and_then(|earlier| event_between(earlier, header)),
-            Err(bad) => {
-                Some(format!("{bad}, so the rest of chain {} cannot be restored", bad.name.sequence.chain))
-            }
-        };
-        let is_apart = run.last().zip(point).is_some_and(|(last, point)| !point.follows(last));
-        if event.is_some() || is_apart {
-            lines.extend(describe_run(&std::mem::take(&mut run)));
-        }
-        lines.extend(event);
-        run.extend(point);
-    }
-    lines.extend(describe_run(&run));
-    lines
-}
-
-fn event_between(earlier: &Header, later: &Header) -> Option<String> {
-    let previous = later.previous.filter(|_| later.follows(earlier));
-    let from = previous.map_or(earlier.time, |it| it.unchanged_until);
-    let between = format!("between {} and {}", exact(from), exact(later.time));
-    let gap_ms = later.time.since_ms(from);
-    let is_gap = previous.is_some()
-        && gap_ms > (earlier.interval_ms.max(later.interval_ms) * GAP_INTERVALS).max(GAP_MS_MIN);
-    match (later.has_loss_since(earlier), is_gap) {
-        (true, true) => Some(format!("flush or recovery in a gap of {} {between}", human::duration(gap_ms))),
-        (true, false) => Some(format!("flush or recovery {between}")),
-        (false, true) => Some(format!("gap of {} {between}", human::duration(gap_ms))),
-        (false, false) => None,
-    }
-}
-
-fn describe_run(run: &[&Header]) -> Option<String> {
-    let (first, last) = (exact(run.first()?.time), exact(run.last()?.time));
-    let size = human::bytes(run.iter().map(|header| header.bytes()).sum());
-    Some(if run.len() == 1 {
-        format!("1 point at {first}, {size}")
-    } else {
-        format!("{} points from {first} to {last}, {size}", human::count(run.len() as u64))
-    })
-}
-
-/// As `--at` takes it.
-fn exact(time: UnixMillis) -> String {
-    format!("{}.{:03}Z", human::utc(time.get()).replace(' ', "T"), time.get() % 1000)
 }

@@ -6,8 +6,9 @@ use bytes::{Buf, Bytes};
 use crc32c::crc32c;
 use rivermark_commands::codec::{Reader, WireValue, wire_enum, wire_struct};
 use rivermark_commands::command::Fragment;
-use rivermark_types::{KeyPosition, ShardId, Slot, UnixMillis};
+use rivermark_types::{KeyPosition, Slot, UnixMillis};
 
+use super::losses::{Databases, Loss, flushed_between};
 use crate::frame::decompress;
 use crate::listing::{decoded, encoded};
 
@@ -88,8 +89,7 @@ pub(super) struct Header {
     pub interval_ms: u64,
     /// The point that was stored before this one, which is in another chain if this is a base.
     pub previous: Option<Previous>,
-    /// For each shard that has ever been flushed or recovered, a number that changes when that happens again.
-    pub losses: Vec<(ShardId, u64)>,
+    pub losses: Vec<Loss>,
     /// The edits of these slots start from the snapshot, and not from the previous point.
     pub compared: Vec<(Slot, Slot)>,
     pub has_edits: bool,
@@ -213,8 +213,11 @@ impl Header {
         of_snapshot.chain(&self.parts).copied()
     }
 
-    pub fn files(&self) -> impl Iterator<Item = Name> {
-        self.all_parts().map(|part| part.name_in(self.sequence)).chain([self.sequence.file()])
+    /// The point's own file comes with its body.
+    pub fn files(&self) -> impl Iterator<Item = (Name, Part)> {
+        self.all_parts()
+            .map(|part| (part.name_in(self.sequence), part))
+            .chain([(self.sequence.file(), self.body)])
     }
 
     /// Without the header.
@@ -222,9 +225,9 @@ impl Header {
         self.all_parts().map(|part| part.bytes).sum::<u64>() + self.body.bytes
     }
 
-    /// Whether a shard has been flushed or recovered between the two points.
-    pub fn has_loss_since(&self, earlier: &Self) -> bool {
-        self.losses.iter().any(|loss| !earlier.losses.contains(loss))
+    /// The databases that a shard has flushed or recovered between the two points.
+    pub fn flushed_since(&self, earlier: &Self) -> Databases {
+        flushed_between(&earlier.losses, &self.losses)
     }
 
     pub fn follows(&self, earlier: &Self) -> bool {

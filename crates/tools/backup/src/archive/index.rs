@@ -68,6 +68,14 @@ impl Index {
         Ok(headers)
     }
 
+    /// Verifies the checksums of a file, which has this part or body.
+    pub fn check(&self, store: &dyn Store, name: Name, part: Part) -> anyhow::Result<()> {
+        let file = read(store, name, self.0.get(&name).map_or(1, |bytes| bytes + 1))?;
+        let contents =
+            if name.part.is_some() { Ok(file) } else { Header::decode_from(&file).map(|(_, body)| body) };
+        Ok(contents.and_then(|contents| part.check(&contents)).map_err(|defect| BadFile { name, defect })?)
+    }
+
     fn header(&self, store: &dyn Store, sequence: Sequence) -> anyhow::Result<Header> {
         let name = sequence.file();
         let bad = |defect| BadFile { name, defect };

@@ -1,4 +1,4 @@
-//! Turns a point into a backup. A machine applies the edits of its chain as a standby's shard does.
+//! Makes a backup of a point. A machine applies the edits of its chain as a standby's shard does.
 //!
 //! The files are read once, and their edits are sorted into ranges of slots. Only one range is in memory at a time, and the entries of
 //! its streams are in a temporary file.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use rivermark_cluster::Topology;
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::point::{Page, PointError, ReadRequest};
+use rivermark_raft::AdminClient;
 use rivermark_standby::messages::{Point, PointRequest, open_reply, seal};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::backup_client::BackupClient;
@@ -63,6 +64,10 @@ impl RemoteSource {
             failures: Cell::new(0),
             remote,
         }
+    }
+
+    pub fn into_operator(self) -> AdminClient {
+        self.remote.operator
     }
 
     async fn call<T>(

@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 
 use crate::bucket::{Prefix, is_url};
@@ -44,16 +44,17 @@ pub(super) fn open(location: &Path) -> anyhow::Result<(Arc<dyn Store>, String)> 
     Ok((Arc::new(Directory(path)), name))
 }
 
-pub(super) fn create_directory(location: &Path) -> anyhow::Result<()> {
+/// Returns whether there was anything to create.
+pub(super) fn create_directory(location: &Path) -> anyhow::Result<bool> {
     if is_url(location) || location.exists() {
-        return Ok(());
+        return Ok(false);
     }
     ensure_is_path(location)?;
     let create = || {
         DirBuilder::new().recursive(true).mode(0o700).create(location)?;
         File::open(location.join(".."))?.sync_all()
     };
-    create().with_context(|| format!("cannot create the directory {}", location.display()))
+    create().map(|()| true).with_context(|| format!("cannot create the directory {}", location.display()))
 }
 
 /// A mistyped URL would otherwise become a local directory, and nobody would notice until the machine is lost.
@@ -89,8 +90,13 @@ impl Store for Directory {
     }
 
     fn create(&self, name: &str, contents: &Bytes) -> anyhow::Result<()> {
-        // The caller names the file.
-        let without_name = |error: anyhow::Error| anyhow::anyhow!("{}", error.root_cause());
+        // An error that names the file or a temporary one would be a new one for the log at each attempt.
+        let without_name = |error: anyhow::Error| match error.downcast_ref::<io::Error>().map(io::Error::kind)
+        {
+            Some(io::ErrorKind::NotFound) => anyhow!("its directory is gone. Create or mount it again"),
+            Some(kind) => anyhow!("{kind}"),
+            None => error,
+        };
         let mut file = Destination::open(&self.0.join(name), false).map_err(without_name)?;
         file.write_all(contents)?;
         Ok(file.publish()?)

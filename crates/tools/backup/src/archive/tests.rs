@@ -240,7 +240,7 @@ async fn weeks_of_restarts_and_failovers_leave_two_days_of_points_and_a_base_for
     assert!(old.iter().all(|point| point.sequence.is_base() && age_hours(point) <= 7 * 24 + 3));
     let days: Vec<_> = old.iter().map(|point| point.time.get() / DAY_MS).collect();
     assert!(days.len() >= 2 && days.is_sorted_by(|a, b| a < b), "{days:?}");
-    let needed: Vec<Name> = points.iter().flat_map(Header::files).collect();
+    let needed: Vec<Name> = points.iter().flat_map(Header::files).map(|(name, _)| name).collect();
     let index = Index::list(&*cluster.store).unwrap();
     assert!(index.0.keys().all(|name| needed.contains(name) || name.sequence.chain >= old[0].sequence.chain));
 }
@@ -280,6 +280,16 @@ async fn a_chain_that_loses_a_file_is_not_continued() {
         }
         assert!(!cluster.restore_all(2).is_empty());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chain_with_a_damaged_file_is_not_continued() {
+    let cluster = Cluster::new();
+    cluster.archive(2, None).await;
+    let name = cluster.store.files.lock().keys().find(|name| name.ends_with(".part")).unwrap().clone();
+    cluster.store.files.lock().entry(name).and_modify(|part| *part = vec![0; part.len()].into());
+    cluster.archive(3, None).await;
+    assert!(!cluster.restore_all(2).is_empty());
 }
 
 #[tokio::test(start_paused = true)]

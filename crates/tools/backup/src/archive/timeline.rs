@@ -4,6 +4,7 @@ use rivermark_types::UnixMillis;
 
 use super::format::{BadFile, Defect, Header, Sequence};
 use super::index::Index;
+use super::losses::{Databases, Loss, flushed_between};
 use super::retention::DAY_MS;
 use super::store::Store;
 
@@ -14,7 +15,8 @@ pub(super) type Entry = Result<Header, BadFile>;
 pub(crate) enum Wanted {
     Latest,
     At(UnixMillis),
-    BeforeFlush,
+    /// Only a flush of one of these databases counts.
+    BeforeFlush(Databases),
 }
 
 /// The last entries of an archive. It is read backwards, a chain at a time.
@@ -36,15 +38,15 @@ impl<'a> Timeline<'a> {
         Ok(timeline.entries)
     }
 
-    /// Reads only as far back as necessary. Returns the index of the entry.
-    pub fn find(&mut self, wanted: Wanted) -> anyhow::Result<Option<usize>> {
+    /// Reads only as far back as necessary. Returns the index of the entry. For `present`, see [`choose`].
+    pub fn find(&mut self, wanted: Wanted, present: &[Loss]) -> anyhow::Result<Option<usize>> {
         let until = if let Wanted::At(time) = wanted { Some(time) } else { None };
         while self.read_chain(until)? {
-            if let Some(found) = choose(&self.entries, wanted) {
+            if let Some(found) = choose(&self.entries, wanted, present, false) {
                 return Ok(Some(found));
             }
         }
-        Ok(None)
+        Ok(choose(&self.entries, wanted, present, true))
     }
 
     /// Puts the previous chain in front, and returns false if there is none. A base that is later than `until` replaces all entries.
@@ -107,7 +109,10 @@ fn link(read: impl Iterator<Item = Entry>, last: Option<Sequence>) -> Vec<Entry>
 }
 
 /// If a bad entry may be the wanted point, that entry is chosen, so that the restore fails and names it.
-pub(super) fn choose(entries: &[Entry], wanted: Wanted) -> Option<usize> {
+///
+/// `present` has the losses of the archive's cluster after the last entry, if they are known. `is_whole` says that the archive has no
+/// earlier entries.
+pub(super) fn choose(entries: &[Entry], wanted: Wanted, present: &[Loss], is_whole: bool) -> Option<usize> {
     match wanted {
         Wanted::Latest => entries.len().checked_sub(1),
         Wanted::At(time) => {
@@ -117,27 +122,40 @@ pub(super) fn choose(entries: &[Entry], wanted: Wanted) -> Option<usize> {
             let is_next_bad = entries.get(found + 1).is_some_and(Result::is_err);
             Some(if is_next_bad && !is_exact { found + 1 } else { found })
         }
-        Wanted::BeforeFlush => before_flush(entries),
+        Wanted::BeforeFlush(databases) => before_flush(entries, databases, present, is_whole),
     }
 }
 
 /// A flush reaches the shards one after another, so a point may have a part of it. Consecutive points with losses are therefore one flush.
-fn before_flush(entries: &[Entry]) -> Option<usize> {
-    let mut is_in_flush = false;
+fn before_flush(entries: &[Entry], databases: Databases, present: &[Loss], is_whole: bool) -> Option<usize> {
+    let counts = |flushed: Databases| !flushed.intersection(databases).is_empty();
+    let mut is_in_flush =
+        entries.last()?.as_ref().is_ok_and(|last| counts(flushed_between(&last.losses, present)));
     for index in (0..entries.len()).rev() {
         let Ok(header) = &entries[index] else { return Some(index) };
-        let Some(before) = index.checked_sub(1) else {
-            return (is_in_flush && header.previous.is_none()).then_some(index);
-        };
+        let Some(before) = index.checked_sub(1) else { break };
         let Ok(earlier) = &entries[before] else { return Some(before) };
-        match (header.has_loss_since(earlier), header.follows(earlier)) {
+        match (counts(header.flushed_since(earlier)), header.follows(earlier)) {
             (true, true) => is_in_flush = true,
             (true, false) => return Some(before),
             (false, _) if is_in_flush => return Some(index),
             (false, _) => {}
         }
     }
-    None
+    (is_in_flush && is_whole).then_some(0)
+}
+
+/// What the flush after an entry has emptied, of these databases.
+pub(super) fn flushed_after(
+    entries: &[Entry],
+    index: usize,
+    databases: Databases,
+    present: &[Loss],
+) -> Databases {
+    let headers = entries[index..].iter().map_while(|entry| entry.as_ref().ok());
+    let losses = Vec::from_iter(headers.map(|header| &header.losses[..]).chain([present]));
+    let steps = losses.windows(2).map(|pair| flushed_between(pair[0], pair[1]).intersection(databases));
+    steps.take_while(|flushed| !flushed.is_empty()).fold(Databases::default(), Databases::union)
 }
 
 /// The points from the base of its chain up to this one.

@@ -1,18 +1,32 @@
 //! Which point is restored, what the list says, and that no damage goes unnoticed.
 
-use rivermark_types::{ShardId, UnixMillis};
+use rivermark_types::{DatabaseIndex, ShardId, UnixMillis};
 
 use super::Cluster;
-use crate::archive::commands::{describe, read_all};
+use crate::archive::commands::read_all;
 use crate::archive::format::{BadFile, Defect, Header, Name, Previous, Sequence};
 use crate::archive::index::Index;
-use crate::archive::timeline::{Entry, Timeline, Wanted, choose};
+use crate::archive::losses::{Databases, Loss};
+use crate::archive::report::describe;
+use crate::archive::timeline::{Entry, Timeline, Wanted, choose, flushed_after};
 
-/// A point every ten seconds for each character: `.` is ordinary, `F` follows a flush, and `x` is missing.
+fn loss(at: u32, databases: Databases) -> Loss {
+    Loss { shard: ShardId::new(1), at: UnixMillis::new(at.into()), databases }
+}
+
+fn second() -> Databases {
+    Databases::only(DatabaseIndex::new(2).unwrap())
+}
+
+/// A point every ten seconds for each character: `.` is ordinary, `F` follows FLUSHALL, `2` follows FLUSHDB of database 2, and `x` is missing.
 fn entries(pattern: &str) -> Vec<Entry> {
-    let mut flushes = 0;
+    let mut losses: Vec<Loss> = Vec::new();
     let entry = |(number, kind): (u32, char)| {
-        flushes += u64::from(kind == 'F');
+        if kind == 'F' {
+            losses = vec![loss(number, Databases::ALL)];
+        } else if kind == '2' {
+            losses.push(loss(number, second()));
+        }
         let sequence = |number| Sequence { chain: 1, number };
         let time = |number| UnixMillis::new(u64::from(number + 1) * 10_000);
         if kind == 'x' {
@@ -27,7 +41,7 @@ fn entries(pattern: &str) -> Vec<Entry> {
                 point: 0,
                 unchanged_until: time(it),
             }),
-            losses: if flushes > 0 { vec![(ShardId::new(1), flushes)] } else { Vec::new() },
+            losses: losses.clone(),
             ..Header::default()
         })
     };
@@ -45,7 +59,11 @@ fn a_time_takes_the_last_point_that_is_not_after_it_unless_that_may_be_missing()
         ("..x.", 20_001, Some(2)),
         ("..x.", 19_999, Some(0)),
     ] {
-        assert_eq!(choose(&entries(pattern), Wanted::At(UnixMillis::new(ms))), expected, "{pattern} at {ms}");
+        assert_eq!(
+            choose(&entries(pattern), Wanted::At(UnixMillis::new(ms)), &[], true),
+            expected,
+            "{pattern} at {ms}"
+        );
     }
 }
 
@@ -60,8 +78,26 @@ fn the_point_before_a_flush_has_no_part_of_it() {
         ("..F.x.", Some(4)),
         (".xF.", Some(1)),
     ] {
-        assert_eq!(choose(&entries(pattern), Wanted::BeforeFlush), expected, "{pattern}");
+        assert_eq!(
+            choose(&entries(pattern), Wanted::BeforeFlush(Databases::ALL), &[], true),
+            expected,
+            "{pattern}"
+        );
     }
+}
+
+#[test]
+fn a_flush_counts_only_for_its_databases_and_even_before_a_point_has_it() {
+    let entries = entries("..F..2.");
+    let first = Databases::only(DatabaseIndex::default());
+    let find = |databases, present: &[Loss]| {
+        let found = choose(&entries, Wanted::BeforeFlush(databases), present, true).unwrap();
+        (found, flushed_after(&entries, found, databases, present))
+    };
+    assert_eq!(find(Databases::ALL, &[]), (4, second()));
+    assert_eq!(find(first, &[]), (1, first));
+    assert_eq!(find(Databases::ALL, &entries[6].as_ref().unwrap().losses), (4, second()));
+    assert_eq!(find(Databases::ALL, &[loss(9, Databases::ALL)]), (6, Databases::ALL));
 }
 
 #[test]
@@ -70,7 +106,7 @@ fn the_list_has_runs_gaps_flushes_and_missing_files() {
     entries[4].as_mut().unwrap().time = UnixMillis::new(70_001);
     let lines = describe(&entries).join("\n").replace("1970-01-01T00:", "").replace(", 0 B", "");
     let expected = "2 points from 00:10.000Z to 00:20.000Z
-flush or recovery between 00:20.000Z and 00:30.000Z
+flush or recovery of all databases between 00:20.000Z and 00:30.000Z
 2 points from 00:30.000Z to 00:40.000Z
 gap of 30 s between 00:40.000Z and 01:10.001Z
 1 point at 01:10.001Z
