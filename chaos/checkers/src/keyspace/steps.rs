@@ -68,12 +68,14 @@ pub(super) fn of(trial: &Trial, waived: Option<Invariant>) -> Option<Vec<Step<'_
                 continue;
             }
             if place < step.request {
-                match pipeline_rule(trial, other, &own.command) {
+                match pipeline_rule(trial, place, &own.command) {
                     Rule::After => step.requires |= sets[place],
                     Rule::Never => step.requires |= 1 << index,
                     Rule::Unordered | Rule::NotBefore => {}
                 }
-            } else if place > step.request && pipeline_rule(trial, own, &other.command) == Rule::NotBefore {
+            } else if place > step.request
+                && pipeline_rule(trial, step.request, &other.command) == Rule::NotBefore
+            {
                 step.excluded_by |= sets[place];
             }
         }
@@ -118,7 +120,8 @@ enum Rule {
     Never,
 }
 
-fn pipeline_rule(trial: &Trial, earlier: &Request, later: &Command) -> Rule {
+fn pipeline_rule(trial: &Trial, place: usize, later: &Command) -> Rule {
+    let earlier = &trial.requests[place];
     let shards = shards_of(&earlier.command, trial.shards);
     let is_same_shard = shards.len() == 1 && shards == shards_of(later, trial.shards);
     let is_add = |action: &Action| match action {
@@ -144,10 +147,28 @@ fn pipeline_rule(trial: &Trial, earlier: &Request, later: &Command) -> Rule {
         Outcome::Reply(_) => Rule::After,
         _ if !later.is_write() => Rule::Unordered,
         Outcome::Refused(error) if may_be_same_shard || error.starts_with("OOM") => Rule::Unordered,
+        Outcome::Refused(_) if is_ack_behind_refused_add(trial, place) => Rule::Unordered,
         Outcome::Refused(_) => Rule::Never,
         Outcome::Unknown(_) | Outcome::Lost(_) if may_be_same_shard => Rule::NotBefore,
         // A pipeline continues after OOM, whether or not the client gets to read that reply.
         Outcome::Lost(_) if trial.may_be_full => Rule::NotBefore,
         Outcome::Unknown(_) | Outcome::Lost(_) => Rule::After,
     }
+}
+
+/// Such an acknowledgement gets TRYAGAIN, and its pipeline goes on.
+fn is_ack_behind_refused_add(trial: &Trial, place: usize) -> bool {
+    let has = |request: &Request, is_wanted: fn(&Action) -> bool| match &request.command {
+        Command::Stream(_, action) => is_wanted(action),
+        Command::Exec { actions, .. } => actions.iter().any(|(_, action)| is_wanted(action)),
+        _ => false,
+    };
+    let ack = &trial.requests[place];
+    let is_refused_add = |request: &Request| {
+        request.pipeline == ack.pipeline
+            && has(request, |action| matches!(action, Action::Xadd { .. }))
+            && matches!(&request.outcome, Outcome::Refused(error) if error.starts_with("OOM"))
+    };
+    has(ack, |action| matches!(action, Action::Xack(_) | Action::Xackdel(_)))
+        && trial.requests[..place].iter().any(is_refused_add)
 }

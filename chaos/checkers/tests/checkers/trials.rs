@@ -162,6 +162,20 @@ fn an_ack_never_precedes_the_add_before_it() {
 }
 
 #[test]
+fn a_pipeline_goes_on_after_an_ack_that_was_refused_only_for_an_add() {
+    let seen = |add_outcome, length_after| {
+        broken(&with_group([
+            (10, 50, add(B, 4), add_outcome),
+            (10, 51, Command::Stream(A, Action::Xackdel(1)), Outcome::Refused("TRYAGAIN".to_owned())),
+            (10, 52, add(B, 5), integer(length_after)),
+            length(60, B, length_after),
+        ]))
+    };
+    assert_eq!(seen(Outcome::Refused("OOM".to_owned()), 1), None);
+    assert_eq!(seen(integer(1), 2), Some(Invariant::PipelineOrder));
+}
+
+#[test]
 fn a_lost_reply_may_have_been_oom_only_if_something_was_full() {
     let lost = || Outcome::Lost("connection reset".to_owned());
     let seen = |outcome, may_be_full, later_length| {
