@@ -104,9 +104,13 @@ impl Transfer<'_> {
             Outcome::Integer(attempt) => attempt.unsigned_abs(),
             other => return Ok(other),
         };
-        let links = join_all(self.receivers().into_iter().map(|node| self.link(node, attempt)));
+        let receivers = self.receivers();
+        let links = join_all(receivers.iter().map(|node| self.link(*node, attempt)));
         let time = LINK_TIMEOUT + Duration::from_secs(stream.entry_bytes() / LINKED_BYTES_PER_SECOND_MIN);
-        if timeout(time, links).await.is_ok_and(|links| links.iter().all(Option::is_some)) {
+        let is_linked = timeout(time, links).await.is_ok_and(|links| links.iter().all(Option::is_some));
+        let leader = self.cluster.raft.leader_of(message_id.shard_pair.to);
+        // A replica that is moving away may still lead. It would try the next commands on the stream before it has fetched its entries.
+        if is_linked && leader.is_some_and(|leader| receivers.contains(&leader)) {
             shards.transfer(OutboxCommand::CommitStream { message_id, attempt }).await
         } else {
             tracing::warn!(shard = %message_id.shard_pair.to, "not all replicas have linked a stream's files, so it is copied");
