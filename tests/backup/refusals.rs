@@ -24,7 +24,7 @@ fn a_restore_into_a_cluster_with_data_accepts_only_new_streams() {
     operator.succeeds(&cluster, "restore file --into= --match once", "restored 1 stream with 2 entries");
     operator.fails(&cluster, "restore file --into= --match once --match empty", "already exists: empty");
     operator.succeeds(&cluster, "restore file --into old: --match ord*", "restored 2 streams");
-    operator.fails(&cluster, "restore file --into old:", "the stream old:orders");
+    operator.fails(&cluster, "restore file --into old:", "the key old:orders");
     operator.fails(&cluster, "restore file --into old:", "--skip-existing");
     assert_eq!(send(&cluster, "DUMP old:orders"), send(&cluster, "DUMP orders"));
     assert_eq!((send(&cluster, "DBSIZE"), send(&cluster, "ACL USERS").items().len()), (Reply::Integer(5), 1));

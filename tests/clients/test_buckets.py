@@ -64,7 +64,7 @@ class StrictStore(http.server.BaseHTTPRequestHandler):
 
     def respond(self, status: int, body: str = "") -> None:
         self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
+        self.send_header("Content-Length", str(len(body.encode())))
         self.send_header("ETag", '"tag"')
         self.end_headers()
         self.wfile.write(body.encode())

@@ -8,6 +8,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+import redis
 from conftest import Cluster, free_base_port, program_path, wait_until
 from manual import Terminal, blocks
 
@@ -73,7 +74,9 @@ def test_every_job_runs_once_across_the_switch_and_the_rollback(tmp_path: Path) 
         move(switch)
         jobs.work_until_done(new, range(20))
         jobs.add(new, range(25, 30), DELAY_SECONDS)
-        # Redis still has the lists of the jobs that have run meanwhile.
+        # Redis still has the lists of the jobs that have run meanwhile. Which ones depends on the timing, so add one.
+        with redis.Redis(port=old) as client:
+            client.rpush("celery-finished", "job")
         assert "that only the target had" in move(rollback)
         jobs.add(old, range(30, 35))
         jobs.work_until_done(old, range(35))
