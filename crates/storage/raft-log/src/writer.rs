@@ -192,10 +192,21 @@ impl Writer {
                 self.put_hard_state(job.shard)
             }
             Operation::RewriteHardStates => self.rewrite_hard_states(),
-            Operation::Rotate => self.flush().and_then(|()| self.rotate()),
+            Operation::Rotate => self.leave_segment(),
         };
         self.group.callbacks.push(job.on_durable);
         result
+    }
+
+    fn leave_segment(&mut self) -> Result<(), StorageError> {
+        self.flush()?;
+        self.rotate()?;
+        // Old segments are retired after a write, and a node without replicas has no hard state to write.
+        if self.group.records == 0 {
+            self.put(ShardId::default(), Record::Mark, None)?;
+            self.flush()?;
+        }
+        Ok(())
     }
 
     fn put(

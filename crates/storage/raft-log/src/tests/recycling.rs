@@ -78,6 +78,17 @@ fn a_laggard_pins_segments_until_it_is_purged() {
 }
 
 #[test]
+fn an_erasure_ends_in_a_log_without_shards() {
+    let fs = SimulatedFileSystem::new();
+    let (log, _) = open(&fs, small(WriterMode::Inline));
+    let erasure = log.begin_erasure();
+    while !erasure.rotate_unless_new(crate::OnDurable::ignore()).unwrap() {}
+    assert!(erasure.finish().unwrap());
+    let crashed = fs.crash(rivermark_fs::CrashOptions { seed: 0, unsynced: Unsynced::Lost });
+    assert_eq!(open(&crashed, small(WriterMode::Inline)).1.corruptions, []);
+}
+
+#[test]
 fn an_erasure_leaves_no_file_that_was_written_before() {
     let fs = SimulatedFileSystem::new();
     let (log, _) = open(&fs, small(WriterMode::Inline));
