@@ -1,6 +1,7 @@
 //! A standby through the upgrade from release 0.5, whose follower copies key by key.
 
 use std::process::{Child, Stdio};
+use std::time::SystemTime;
 
 use tempfile::NamedTempFile;
 
@@ -107,6 +108,12 @@ fn a_standby_stays_complete_through_the_upgrade_and_switches_to_points_once_it_h
         let follower = Follower::start(&binary(), &source, &standby, &[]);
         work_and_catch_up(&source, &standby);
         assert!(!has_point(&standby));
+        // A pass that still has something to write would wait for the memory, and never get to the first point.
+        let now_ms = SystemTime::UNIX_EPOCH.elapsed().expect("a clock").as_millis() as i64;
+        standby.wait_until(
+            "the pass has ended",
+            |it| matches!(role_field(it, "complete-at"), Reply::Integer(at) if at > now_ms),
+        );
 
         ok(&mut standby.connect(0), "CONFIG SET maxmemory 1");
         upgrade(&mut source);
