@@ -19,6 +19,7 @@ mod bucket;
 mod capture;
 mod catalog;
 mod chain;
+mod clock;
 mod coverage;
 mod destination;
 mod directories;

@@ -140,7 +140,7 @@ async fn read_images<W: Write + Send + 'static>(
     written.map(|()| outcome)
 }
 
-fn time_to_read(bytes: u64, mib_per_second: u32) -> Duration {
+pub(crate) fn time_to_read(bytes: u64, mib_per_second: u32) -> Duration {
     Duration::from_secs(bytes).checked_div(mib_per_second).unwrap_or_default() / (1 << 20)
 }
 

@@ -1,7 +1,6 @@
 //! Describes the contents of a backup.
 
 use std::fmt;
-use std::time::SystemTime;
 
 use rivermark_cluster::{ClusterSettings, Setting, Topology};
 use rivermark_commands::command::StreamTotals;
@@ -9,6 +8,7 @@ use rivermark_output::{human, printable, say_err};
 use rivermark_stream::backup::PolicySummary;
 use rivermark_types::{StreamKey, UnixMillis};
 
+use crate::clock;
 use crate::listing::ListedStream;
 
 pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
@@ -145,7 +145,7 @@ pub(crate) fn warn_of_unfinished_restore(topology: &Topology) {
 /// A backup has its deadlines as dates in the cluster's time.
 pub(crate) fn warn_of_future(moment: UnixMillis) {
     const TOLERATED_MS: u64 = 60_000;
-    let now = UnixMillis::new(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    let now = clock::now();
     if moment.since_ms(now) > TOLERATED_MS {
         say_err!(
             "warning: the backup's time is {} ahead of this machine's clock, so its locks, leases and other deadlines end that much later. If \

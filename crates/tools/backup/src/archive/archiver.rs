@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use rivermark_commands::point::{PointError, Selection};
+use rivermark_commands::point::PointError;
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_standby::messages::{Point, PointRequest};
@@ -30,13 +30,13 @@ use super::losses::losses_at;
 use super::output::{Conflict, Output, Records, compress};
 use super::retention::{ChainSize, needs_new_base};
 use super::snapshot::SnapshotWriter;
-use super::source::Source;
+use super::source::{Source, point_request};
 use super::store::Store;
-use super::timeline::{Timeline, chain_up_to};
+use super::timeline::{Entry, Timeline, chain_up_to};
+use crate::clock::now;
 use crate::remote::is_permanent;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(120);
 const KEEP_INTERVAL: Duration = Duration::from_millis(POINT_IDLE_MS_MAX / 4);
 /// A point without changes is stored this often, so that the archive alone shows up to when it is complete.
 const UNCHANGED_POINT_INTERVAL: Duration = Duration::from_secs(600);
@@ -58,6 +58,8 @@ pub(super) struct Options {
     pub chain_bytes_min: u64,
     /// How long another archiver must be silent before this one replaces it.
     pub takeover_after: Duration,
+    /// How long to wait at the start for a cluster that does not respond.
+    pub registration_timeout: Duration,
 }
 
 pub(super) struct Archiver<'a, S> {
@@ -71,7 +73,7 @@ pub(super) struct Archiver<'a, S> {
     /// Wakes the loop of points.
     snapshot_written: Notify,
     /// Wakes the loop of reports.
-    point_stored: Notify,
+    first_point_stored: Notify,
 }
 
 #[derive(Default)]
@@ -157,9 +159,10 @@ impl<'a, S: Source> Archiver<'a, S> {
             state: RefCell::default(),
             chain_changed: Notify::new(),
             snapshot_written: Notify::new(),
-            point_stored: Notify::new(),
+            first_point_stored: Notify::new(),
         };
-        archiver.load().await?;
+        // An archive that cannot be continued must be refused before the cluster records it.
+        archiver.read_last_chain().await?;
         if let Some(other) = archiver.register(None).await? {
             say!("another archiver was writing to {}: waiting to see whether it still does", other.location);
             sleep(archiver.options.takeover_after).await;
@@ -170,6 +173,8 @@ impl<'a, S: Source> Archiver<'a, S> {
                 );
             }
         }
+        // The archiver before this one may have stored a point until the registration.
+        archiver.load().await?;
         Ok(archiver)
     }
 
@@ -190,7 +195,8 @@ impl<'a, S: Source> Archiver<'a, S> {
         let _ = self.source.report(wire::ArchiveReport { is_last: true, ..self.report() }).await;
     }
 
-    async fn load(&self) -> anyhow::Result<()> {
+    /// Fails if this archiver must not continue the archive.
+    async fn read_last_chain(&self) -> anyhow::Result<Vec<Entry>> {
         let read = |store: &dyn Store| {
             let index = Index::list(store)?;
             let mut timeline = Timeline::new(store, &index, now());
@@ -205,8 +211,7 @@ impl<'a, S: Source> Archiver<'a, S> {
         {
             bail!("cannot continue {location}: {bad}");
         }
-        let last = entries.iter().flatten().next_back();
-        if let Some(last) = last {
+        if let Some(last) = entries.iter().flatten().next_back() {
             ensure!(
                 last.cluster_id == self.source.cluster_id(),
                 "{location} is the archive of another cluster, which has the id {}. A restored cluster is a new one too: choose another \
@@ -214,9 +219,14 @@ impl<'a, S: Source> Archiver<'a, S> {
                 last.cluster_id.escape_ascii()
             );
         }
+        Ok(entries)
+    }
+
+    async fn load(&self) -> anyhow::Result<()> {
+        let entries = self.read_last_chain().await?;
         let mut state = self.state.borrow_mut();
         (state.chain, state.must_store_at) = (None, None);
-        state.last = last.map(|last| (last.clone(), last.time));
+        state.last = entries.iter().flatten().next_back().map(|last| (last.clone(), last.time));
         match entries.len().checked_sub(1).map(|index| chain_up_to(&entries, index)) {
             Some(Ok(chain)) => chain.into_iter().for_each(|header| state.add(header)),
             Some(Err(bad)) => {
@@ -237,7 +247,9 @@ impl<'a, S: Source> Archiver<'a, S> {
             match self.source.report(wire::ArchiveReport { is_first: true, replaces, ..self.report() }).await
             {
                 Ok(other) => return Ok(other),
-                Err(status) if is_permanent(&status) || began.elapsed() > REGISTRATION_TIMEOUT => {
+                Err(status)
+                    if is_permanent(&status) || began.elapsed() > self.options.registration_timeout =>
+                {
                     bail!("{}", status.message())
                 }
                 Err(_) => sleep(FIRST_RETRY_AFTER).await,
@@ -270,7 +282,7 @@ impl<'a, S: Source> Archiver<'a, S> {
 
     async fn report_forever(&self) -> anyhow::Result<Infallible> {
         loop {
-            let _ = timeout(REPORT_INTERVAL, self.point_stored.notified()).await;
+            let _ = timeout(REPORT_INTERVAL, self.first_point_stored.notified()).await;
             // Points are stored even while the metadata shard is down.
             while let Err(status) = self.report_once().await? {
                 sleep(if is_permanent(&status) { REPORT_INTERVAL } else { FIRST_RETRY_AFTER }).await;
@@ -286,8 +298,6 @@ impl<'a, S: Source> Archiver<'a, S> {
     }
 
     async fn store_points(&self) -> anyhow::Result<Infallible> {
-        // The archiver before this one may have stored a point between the first look and the registration.
-        self.load().await?;
         let mut failures = 0;
         loop {
             let Some(parent) = self.parent() else {
@@ -375,7 +385,7 @@ impl<'a, S: Source> Archiver<'a, S> {
         let mut state = self.state.borrow_mut();
         if state.chain.is_some() && state.complete_at.replace((point.time, asked_at)).is_none() {
             say!("the archive is complete up to {} UTC", human::utc(point.time.get()));
-            self.point_stored.notify_one();
+            self.first_point_stored.notify_one();
         }
         Ok(())
     }
@@ -440,9 +450,7 @@ impl<'a, S: Source> Archiver<'a, S> {
     }
 
     async fn take(&self, reader: u64, base: u64, failures: u32) -> anyhow::Result<Point> {
-        self.source
-            .take(&PointRequest { reader, base, selection: Selection::default(), failures, keep: None })
-            .await
+        self.source.take(&PointRequest { base, failures, ..point_request(reader) }).await
     }
 
     /// Keeps the cluster from giving up these points during some work. Not while the store fails, because a point keeps the disk space of
@@ -453,13 +461,7 @@ impl<'a, S: Source> Archiver<'a, S> {
                 sleep(KEEP_INTERVAL).await;
                 for &point in points {
                     if point != 0 && self.output.problem.borrow().is_empty() {
-                        let request = PointRequest {
-                            reader: 0,
-                            base: 0,
-                            selection: Selection::default(),
-                            failures: 0,
-                            keep: Some(point),
-                        };
+                        let request = PointRequest { keep: Some(point), ..point_request(0) };
                         // The work meets the same fault, if it matters.
                         let _ = self.source.take(&request).await;
                     }
@@ -534,10 +536,6 @@ impl<'a, S: Source> Archiver<'a, S> {
             }
         }
     }
-}
-
-pub(super) fn now() -> UnixMillis {
-    UnixMillis::new(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)
 }
 
 fn backoff(failures: u32, max: Duration) -> Duration {

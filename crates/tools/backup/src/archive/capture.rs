@@ -1,7 +1,5 @@
 //! Reads the keys of a point, or its changes, from the cluster into records.
 
-use std::time::Duration;
-
 use anyhow::Context;
 use rivermark_commands::point::{BaseState, KeyRange, KeySummary, ReadRequest, ReadTask, Selection};
 use rivermark_standby::messages::Point;
@@ -12,6 +10,7 @@ use super::format::{Record, Sequence, Snapshot};
 use super::index::read_part;
 use super::output::{Output, Records};
 use super::source::Source;
+use crate::live::time_to_read;
 
 const LISTED_KEYS_MAX: u32 = 16_384;
 
@@ -121,8 +120,8 @@ impl<S: Source> Capture<'_, S> {
                 bytes += fragment.bytes() as u64;
                 out.push(&Record::Edits(fragment)).await?;
             }
-            if let Some(duration) = Duration::from_secs(bytes).checked_div(self.mib_per_second) {
-                sleep_until(began + duration / (1 << 20)).await;
+            if self.mib_per_second > 0 {
+                sleep_until(began + time_to_read(bytes, self.mib_per_second)).await;
             }
         }
         Ok(arrived)

@@ -48,6 +48,7 @@ pub(crate) async fn follow(
         mib_per_second: arguments.mib_per_second,
         chain_bytes_min: CHAIN_BYTES_MIN,
         takeover_after: TAKEOVER_AFTER,
+        registration_timeout: Duration::from_secs(arguments.cluster.wait_seconds),
     };
     let started = Archiver::start(&source, store, options).await;
     if started.is_err() && is_created {

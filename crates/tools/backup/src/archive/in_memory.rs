@@ -118,6 +118,7 @@ impl InMemoryArchive {
             mib_per_second: 0,
             chain_bytes_min: 1 << 20,
             takeover_after: interval,
+            registration_timeout: Duration::from_secs(120),
         };
         Archiver::start(&source, Arc::clone(&self.store) as _, options).await?.run().await
     }

@@ -4,23 +4,21 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, ensure};
-use rivermark_commands::point::Selection;
 use rivermark_output::{human, say};
 use rivermark_raft::AdminClient;
-use rivermark_standby::messages::PointRequest;
 use rivermark_types::StreamKey;
 use tonic::Status;
 
-use super::archiver::now;
 use super::format::{BadFile, Header};
 use super::index::Index;
 use super::losses::{Databases, Loss, losses_at};
 use super::replay::Edits;
 use super::report::{exact, gap_ms, unchanged_until};
-use super::source::{RemoteSource, Source};
+use super::source::{RemoteSource, Source, point_request};
 use super::store::{self, Store};
 use super::timeline::{Entry, Timeline, Wanted, chain_up_to, choose, flushed_after, restorable};
 use crate::chain::Chain;
+use crate::clock::now;
 use crate::reader::BackupFile;
 use crate::remote::RemoteCluster;
 
@@ -63,13 +61,7 @@ impl Archive {
         let mut retry_timeout = remote.retry_timeout();
         let source = RemoteSource::new(remote);
         if last.iter().flatten().any(|last| last.cluster_id == source.cluster_id()) {
-            let mut request = PointRequest {
-                reader: rand::random(),
-                base: 0,
-                selection: Selection::default(),
-                failures: 0,
-                keep: None,
-            };
+            let mut request = point_request(rand::random());
             self.present = loop {
                 match source.take(&request).await {
                     Ok(point) => break losses_at(&point),

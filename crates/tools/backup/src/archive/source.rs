@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use rivermark_cluster::Topology;
 use rivermark_commands::codec::WireValue;
-use rivermark_commands::point::{Page, PointError, ReadRequest};
+use rivermark_commands::point::{Page, PointError, ReadRequest, Selection};
 use rivermark_raft::AdminClient;
 use rivermark_standby::messages::{Point, PointRequest, open_reply, seal};
 use rivermark_wire::backup as wire;
@@ -38,6 +38,11 @@ pub(super) trait Source {
 
     /// Returns the archiver because of which the report is refused.
     async fn report(&self, report: wire::ArchiveReport) -> Result<Option<wire::OtherArchiver>, Status>;
+}
+
+/// Asks for a point of all keys, without a base.
+pub(super) fn point_request(reader: u64) -> PointRequest {
+    PointRequest { reader, base: 0, selection: Selection::default(), failures: 0, keep: None }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -128,6 +128,7 @@ impl Cluster {
             mib_per_second: 0,
             chain_bytes_min: 1 << 20,
             takeover_after: Duration::ZERO,
+            registration_timeout: Duration::ZERO,
         };
         let archiver = Archiver::start(self, Arc::clone(&self.store) as _, options).await.unwrap();
         assert!(timeout(INTERVAL * intervals + INTERVAL / 2, archiver.run()).await.is_err());

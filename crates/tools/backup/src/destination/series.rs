@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use rivermark_output::{human, say};
 
 use crate::bucket::is_url;
+use crate::clock;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -24,8 +24,7 @@ impl Series {
         );
         fs::create_dir_all(directory)
             .with_context(|| format!("cannot create the directory {}", directory.display()))?;
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-        Ok(Self { directory: directory.to_owned(), now_ms })
+        Ok(Self { directory: directory.to_owned(), now_ms: clock::now().get() })
     }
 
     pub(crate) fn next_path(&self) -> PathBuf {

@@ -1,10 +1,9 @@
 //! Counts the keys that a restore has created, for its report.
 
-use std::time::SystemTime;
-
 use rivermark_output::say;
 
 use crate::chain::Policies;
+use crate::clock;
 use crate::loads::Target;
 use crate::report::{Totals, counted};
 use crate::restore::policies::PolicyReport;
@@ -18,9 +17,7 @@ pub(super) struct Restored {
 
 impl Restored {
     pub fn add(&mut self, target: &Target<'_>, policies: &Policies) {
-        let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        let has_expired =
-            target.listed.outline.deadline.is_some_and(|deadline| u128::from(deadline.get()) <= now_ms);
+        let has_expired = target.listed.outline.deadline.is_some_and(|deadline| deadline <= clock::now());
         let totals = if has_expired { &mut self.expired } else { &mut self.alive };
         totals.add_with_policy(target.listed, policies.get(&target.listed.key));
         self.policies.add(target, policies);

@@ -10,12 +10,13 @@ use rivermark_output::{say, say_err};
 use rivermark_types::UnixMillis;
 use tokio::time::{Instant, sleep};
 
-use super::{Archiver, UNCHANGED_POINT_INTERVAL, note, now};
+use super::{Archiver, UNCHANGED_POINT_INTERVAL, note};
 use crate::archive::format::{BadFile, Defect, Name, Part, Sequence};
 use crate::archive::index::{Index, in_parallel};
 use crate::archive::retention::expired_files;
 use crate::archive::source::Source;
 use crate::archive::store::Store;
+use crate::clock::now;
 use crate::report::counted;
 
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(30);
