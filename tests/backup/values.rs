@@ -108,3 +108,68 @@ fn patterns_cover_values_a_merge_keeps_live_ones_and_old_locks_do_not_return() {
         [2, 0, 7].map(Reply::Integer)
     );
 }
+
+/// Makes the keys that BullMQ makes for a job.
+fn add_job(cluster: &Cluster, queue: &str, data: &str) {
+    let Reply::Integer(id) = send(cluster, &format!("INCR {queue}:id")) else { panic!("no counter") };
+    send(
+        cluster,
+        &format!(
+            "HSET {queue}:{id} data {data} \n LPUSH {queue}:wait {id} \n HSET {queue}:meta opts.maxLenEvents 10000
+            XADD {queue}:events * event added"
+        ),
+    );
+}
+
+#[test]
+fn a_merge_leaves_out_a_queue_whose_new_jobs_would_overwrite_the_restored_ones() {
+    let cluster = Cluster::start(1, 3);
+    let operator = Operator::new();
+    for queue in ["bull:busy", "bull:idle"] {
+        for _ in 0..3 {
+            add_job(&cluster, queue, "old");
+        }
+    }
+    send(&cluster, "SET user:id 7 \n SET user:7 ann");
+    operator.succeeds(&cluster, "backup file", "14 values");
+    send(&cluster, "FLUSHALL \n SET user:id 8");
+    add_job(&cluster, "bull:busy", "new");
+    for line in ["restore file --merge --dry-run", "restore file --merge"] {
+        operator.fails(&cluster, line, "the BullMQ queue bull:busy is left out");
+    }
+    assert_eq!(send(&cluster, "EXISTS bull:busy:2 bull:busy:3"), Reply::Integer(0));
+    assert_eq!(text(&cluster, "GET user:7"), "ann");
+    add_job(&cluster, "bull:idle", "new");
+    assert_eq!([3, 4].map(|id| text(&cluster, &format!("HGET bull:idle:{id} data"))), ["old", "new"]);
+    operator.succeeds(&cluster, "restore file --match bull:busy:* --into old:", "6 values and 1 stream");
+
+    send(&cluster, "FLUSHALL");
+    for _ in 0..3 {
+        add_job(&cluster, "bull:busy", "new");
+    }
+    operator.fails(&cluster, "restore file --merge", "the BullMQ queue bull:busy may lack jobs");
+}
+
+#[test]
+fn a_worker_that_runs_during_a_merge_finds_the_data_of_each_job() {
+    const JOBS: usize = 3000;
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    let commands =
+        (0..JOBS).flat_map(|job| [format!("HSET job:{job} n 1"), format!("RPUSH queue:{} {job}", job % 30)]);
+    let commands: Vec<Vec<Vec<u8>>> = commands.map(|line| line.split(' ').map(Vec::from).collect()).collect();
+    cluster.connect(0).pipeline(&commands).expect("replies");
+    operator.succeeds(&cluster, "backup file", "3,030 values");
+    send(&cluster, "FLUSHALL");
+    let pop = format!("BLPOP{} 60", (0..30).map(|queue| format!(" queue:{queue}")).collect::<String>());
+    let exists = format!("EXISTS{}", (0..JOBS).map(|job| format!(" job:{job}")).collect::<String>());
+    std::thread::scope(|scope| {
+        // EXISTS is sent with the pop, so it runs as soon as the first list is back.
+        let worker = scope.spawn(|| {
+            let commands = [&pop, &exists].map(|line| line.split(' ').map(Vec::from).collect::<Vec<_>>());
+            cluster.connect(0).pipeline(&commands).expect("replies").pop()
+        });
+        operator.succeeds(&cluster, "restore file --merge", "restored 3,030 values");
+        assert_eq!(worker.join().expect("it works"), Some(Reply::Integer(JOBS as i64)));
+    });
+}

@@ -1,6 +1,6 @@
 """A job queue whose jobs append a line to the file in RAN: `moved_jobs.py LIBRARY URL [FIRST END DELAY_SECONDS]`.
 
-With numbers it adds those jobs, and otherwise it works until SIGTERM.
+With numbers it adds those jobs, and otherwise it works until SIGTERM. BULLMQ_PREFIX sets the prefix of BullMQ's worker.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ async def use_bullmq(url: str, numbers: range, delay: int) -> None:
         return
     is_stopped = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, is_stopped.set)
-    worker = Worker("mail", process, {"connection": url})
+    worker = Worker("mail", process, {"connection": url, "prefix": os.environ.get("BULLMQ_PREFIX", "bull")})
     await is_stopped.wait()
     await worker.close()
 

@@ -5,6 +5,7 @@
 //! already exist, and `merge.rs` merges into them.
 
 pub(crate) mod existing;
+mod job_queues;
 pub(crate) mod loader;
 pub(crate) mod merge;
 mod merge_report;
@@ -42,11 +43,11 @@ use crate::report::{
     warn_of_unfinished_restore,
 };
 use crate::restore::existing::{Mode, first_existing};
+use crate::restore::job_queues::{JobQueues, Pass};
 use crate::restore::loader::{Loader, find_progress};
 use crate::restore::merge_report::MergeReport;
 use crate::restore::restored::Restored;
 
-const UNFINISHED: &str = "the restore is unfinished (to resume it, run the same command again; for an archive, with --at and the time of the point)";
 /// How many of the skipped streams are named.
 const SKIPPED_NAMES_MAX: usize = 20;
 /// Marks the id of a restore with `--no-retention`. If a run could resume one of the other kind, only some streams would keep their entries.
@@ -76,6 +77,8 @@ struct Source<'a> {
     policies: &'a Policies,
     /// The size of the selected records.
     bytes: u64,
+    /// The beginning of an error that leaves the restore unfinished.
+    unfinished: &'static str,
 }
 
 impl Source<'_> {
@@ -155,8 +158,15 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     let bytes = selection.bytes_in(&catalog)?;
     let policies = chain.check(selection.streams(&catalog), bytes)?;
     let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
-    let source =
-        Source { chain: &chain, catalog: &catalog, selection: &selection, policies: &policies, bytes };
+    let unfinished = how_to_resume(arguments);
+    let source = Source {
+        chain: &chain,
+        catalog: &catalog,
+        selection: &selection,
+        policies: &policies,
+        bytes,
+        unfinished,
+    };
     let selection_id = selection.id(latest.id());
     if arguments.merge {
         let id = selection_id ^ if arguments.dry_run { DRY_RUN_ID } else { MERGE_ID };
@@ -171,8 +181,8 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
         None => begin(&remote, &source).await?,
     };
     let (restored, skipped) =
-        load(&remote, &source, mode, interrupted.is_some()).await.context(UNFINISHED)?;
-    remote.propose(&Command::EndRestore(mode.restore_id(selection_id))).await.context(UNFINISHED)?;
+        load(&remote, &source, mode, interrupted.is_some()).await.context(unfinished)?;
+    remote.propose(&Command::EndRestore(mode.restore_id(selection_id))).await.context(unfinished)?;
     let metadata = if selection.includes_metadata(mode) {
         users_and_settings(&latest.topology)
     } else {
@@ -187,6 +197,15 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
          --skip-existing if that is intended; otherwise delete or rename them, and run the command again"
     );
     Ok(())
+}
+
+fn how_to_resume(arguments: &RestoreArguments) -> &'static str {
+    // The latest point changes, and so does the one that a duration selects. `--before-flush` selects the databases too.
+    if arguments.archive.is_some() && !arguments.before_flush {
+        "the restore is unfinished (to resume it, run the same command again, with --at and the time of the point)"
+    } else {
+        "the restore is unfinished (to resume it, run the same command again)"
+    }
 }
 
 /// Returns what was restored, and the keys that were skipped.
@@ -239,6 +258,7 @@ async fn run_merge(
     id: u64,
     started: Instant,
 ) -> anyhow::Result<()> {
+    let mut queues = JobQueues::find(|| source.selection.streams(source.catalog))?;
     // Streams that have expired in the backup are included, because a live stream may have a later expiry.
     // A cluster that cannot merge must not be left with an unfinished restore.
     remote.prepare_merges(&[]).await?;
@@ -246,21 +266,27 @@ async fn run_merge(
     let progress = Progress::new("merging", source.bytes);
     let mut restored = Restored::default();
     let mut existing = MergeReport::default();
-    for batch in source.batches() {
-        let batch = batch.context(UNFINISHED)?;
-        let targets = source.targets(&batch);
-        let results =
-            merge::merge(remote, source.chain, &targets, mode, &progress).await.context(UNFINISHED)?;
-        for (target, result) in targets.iter().zip(results) {
-            if result == MergeResult::Created {
-                restored.add(target, source.policies);
-            } else {
-                existing.add(target, &result, source.policies);
+    for pass in Pass::ALL {
+        for batch in source.batches() {
+            let mut batch = batch.context(source.unfinished)?;
+            batch.retain(|listed| queues.pass_of(listed) == Some(pass));
+            let targets = source.targets(&batch);
+            let results = merge::merge(remote, source.chain, &targets, mode, &progress)
+                .await
+                .context(source.unfinished)?;
+            for (target, result) in targets.iter().zip(results) {
+                queues.add_result(target.listed, &result);
+                if result == MergeResult::Created {
+                    restored.add(target, source.policies);
+                } else {
+                    existing.add(target, &result, source.policies);
+                }
             }
         }
     }
+    existing.add_queues(&queues);
     drop(progress);
-    remote.propose(&Command::EndRestore(id)).await.context(UNFINISHED)?;
+    remote.propose(&Command::EndRestore(id)).await.context(source.unfinished)?;
     if mode == MergeMode::DryRun {
         say!("dry run: nothing was changed");
         say!("would restore {}", restored.alive);

@@ -1,0 +1,45 @@
+"""The commands of docs/archive.md bring back the jobs of BullMQ after a flush, although producers have gone on."""
+
+import os
+import subprocess
+import sys
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+from conftest import wait_until
+from manual import Terminal, blocks
+
+PROGRAM = Path(__file__).with_name("moved_jobs.py")
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.usefixtures("redis_cli")
+def test_no_new_job_overwrites_a_restored_one(tmp_path: Path) -> None:
+    page = blocks("docs/archive.md#Undoing a mistake", "sh")
+    merge, *_, restore_the_queue = (text.replace("s3://backups/prod", "archive") for _, text in page)
+    ran = tmp_path / "ran"
+    ran.touch()
+    with ExitStack() as stack:
+        terminal = stack.enter_context(closing(Terminal(tmp_path)))
+        terminal.start_cluster("rivermark dev --shards 1")
+        program = [sys.executable, PROGRAM, "bullmq", terminal.localize("redis://127.0.0.1:6379/0")]
+
+        def add(first: int, end: int) -> None:
+            subprocess.run([*program, str(first), str(end), "0"], check=True)
+
+        add(0, 10)
+        _, output = terminal.start("exec rivermark backup --follow archive --every 200ms")
+        wait_until(lambda: "the archive is complete" in output.read_text())
+        terminal.run("redis-cli FLUSHALL")
+        add(10, 12)
+        status, printed = terminal.attempt(merge)
+        assert status == 1 and "the BullMQ queue bull:mail is left out" in printed, printed
+        add(12, 20)
+        terminal.run(restore_the_queue)
+        for prefix in ["bull", "old:bull"]:
+            worker = subprocess.Popen(program, env=os.environ | {"RAN": str(ran), "BULLMQ_PREFIX": prefix})
+            stack.callback(worker.wait, 60)
+            stack.callback(worker.terminate)
+        wait_until(lambda: len(ran.read_text().splitlines()) >= 20)
+    assert sorted(ran.read_text().splitlines()) == sorted(f"bullmq {number}" for number in range(20))
