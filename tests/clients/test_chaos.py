@@ -124,6 +124,7 @@ def test_the_usual_mistakes_are_found_and_each_has_its_fix(port: int, tmp_path: 
         ("none", "--faults lost-reply,kill-all,kill-program --max-stall 5s --settle 60s", None, None),
     ],
 )
+@pytest.mark.long
 def test_each_mistake_of_a_worker_is_found_with_its_fix(
     port: int, tmp_path: pathlib.Path, mistake: str, flags: str, kind: str | None, fix: str | None
 ) -> None:
@@ -139,6 +140,7 @@ def test_each_mistake_of_a_worker_is_found_with_its_fix(
     assert (fix in fixes.get(kind, "") and "promises" not in fixes) if fix else not fixes, result.stdout
 
 
+@pytest.mark.long
 def test_workers_recover_after_a_finite_producer_has_exited(port: int) -> None:
     examples = ROOT / "docs/examples/python"
     worker = shlex.join([sys.executable, str(examples / "worker.py")])
@@ -161,6 +163,7 @@ def test_jobs_of_one_key_that_overtake_each_other_are_found(port: int) -> None:
 
 
 @pytest.mark.parametrize(("shards", "status"), [(3, 1), (1, 0)])
+@pytest.mark.long
 def test_crossslot_is_a_finding_unless_there_is_one_shard(port: int, shards: int, status: int) -> None:
     program = LIST_WORKER.replace("RECOVERS", "True").replace("{jobs}", "jobs")
     flags = ["--shards", shards, "--faults", "kill", "--duration", "1s", "--settle", "2s"]
@@ -170,6 +173,7 @@ def test_crossslot_is_a_finding_unless_there_is_one_shard(port: int, shards: int
 
 
 @pytest.mark.parametrize(("recovers", "status"), [(False, 1), (True, 0)])
+@pytest.mark.long
 def test_jobs_that_a_lost_reply_strands_in_a_list_are_found(port: int, recovers: bool, status: int) -> None:
     flags = ["--faults", "lost-reply", "--duration", "5s", "--settle", "3s"]
     result = chaos(port, *flags, "--", sys.executable, "-c", LIST_WORKER.replace("RECOVERS", str(recovers)))
@@ -248,6 +252,7 @@ def test_a_feed_serves_a_worker_that_speaks_resp3(port: int) -> None:
 
 
 @pytest.mark.parametrize("retention", ["RETAIN-ACKED 1", "RETAIN-ACKED 0 RETAIN-AGE 3600"])
+@pytest.mark.long
 def test_a_worker_that_never_claims_is_correct_under_a_policy(port: int, retention: str) -> None:
     commands = [
         "XDEFAULT SET ord* ACKWAIT 200 BACKOFF 0 MAXDELIVER 2 DEADLETTER dead:*",
@@ -259,6 +264,7 @@ def test_a_worker_that_never_claims_is_correct_under_a_policy(port: int, retenti
     assert "does not model the timers of group policies" in " ".join(result.stdout.split())
 
 
+@pytest.mark.long
 def test_the_built_in_queues_keep_their_promises(port: int, tmp_path: pathlib.Path) -> None:
     result = chaos(port, "--faults", "lost-reply,kill-all", "--duration", "12s", "--json", tmp_path / "r.json")
     assert result.returncode == 0, result.stdout + result.stderr
@@ -266,6 +272,7 @@ def test_the_built_in_queues_keep_their_promises(port: int, tmp_path: pathlib.Pa
     assert all(counts[name] > 0 for name in ("unknown", "redeliveries", "delayed", "dead_lettered")), counts
 
 
+@pytest.mark.long
 def test_each_fault_takes_effect_without_root_and_rivermark_keeps_its_promises(port: int) -> None:
     add = "XADD probe * f v"
     with tempfile.TemporaryDirectory() as name:

@@ -64,6 +64,7 @@ def test_a_slow_worker_and_a_repeated_order_add_no_invoice(shared_cluster: Clust
 
 
 @pytest.mark.timeout(660)
+@pytest.mark.long
 def test_chaos_finds_one_invoice_for_each_order(tmp_path: Path) -> None:
     """The two workers claim after a millisecond, so they often have the same order."""
     # Faults that are named come once each, however short the run. `partition` includes the one-way kind.

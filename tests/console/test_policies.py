@@ -3,6 +3,7 @@
 import json
 import time
 
+import pytest
 from browser import Browser
 from clients.conftest import wait_until
 from nodes import PASSWORD, Nodes, add_user, fill
@@ -90,6 +91,7 @@ def test_a_group_gets_a_policy_is_paused_and_loses_it(page: Browser, nodes: Node
     assert policy(db, "jobs", "mail")["ackwait"] == 0
 
 
+@pytest.mark.long
 def test_retention_says_what_it_deletes_and_asks_for_the_name(page: Browser, nodes: Nodes, db: Redis) -> None:
     fill(db, "jobs", 30, "mail", "audit")
     db.xadd("jobs", {"order": "new"})

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from urllib.parse import urlencode
 
+import pytest
 from browser import Browser
 from clients.conftest import BINARY, wait_until
 from nodes import Nodes, Visitor, add_user
@@ -82,6 +83,7 @@ def test_a_search_needs_xrange_on_the_stream(nodes: Nodes, db: Redis) -> None:
             assert nodes.visitor(node).basic(user).ask("v1/search?stream=orders&contains=eu").status == status
 
 
+@pytest.mark.long
 def test_a_long_search_goes_on_through_cold_history(page: Browser, start: Callable[..., Nodes]) -> None:
     nodes = start(1, "--shards", "1")
     db, visitor = nodes.connect(), nodes.visitor()

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from browser import Browser
 from clients.conftest import BINARY, wait_until
 from nodes import Nodes, add_user, fill
@@ -99,6 +100,7 @@ def make_trouble(db: Redis) -> Callable[[], None]:
     return work
 
 
+@pytest.mark.long
 def test_problems_appear_within_a_minute_and_survive_a_restart(page: Browser, start: Callable[..., Nodes]) -> None:
     nodes = start(3)
     work, began = make_trouble(nodes.connect()), time.monotonic()

@@ -4,6 +4,7 @@
 //! Several steps run at a time, because most of them wait for clusters more than they compute. Lints and simulations use the CPU
 //! time that is left. The [`SLOW`] steps run only with `--slow`, or if they are named.
 
+mod long;
 mod steps;
 
 use std::process::Command;
@@ -20,7 +21,9 @@ use crate::workspace::target_directory;
 /// How many steps with clusters run at the same time.
 const LANES: usize = 2;
 /// The steps that CI leaves out, by the beginning of their names. docs/contributing/testing.md says when to run each.
-const SLOW: [&str; 11] = [
+const SLOW: [&str; 13] = [
+    "long",
+    "sizing",
     "simulation finds",
     "simulation of faults",
     "simulation of scenarios",

@@ -4,11 +4,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use super::long;
 use crate::compile::{Artifacts, Kind, binary};
 use crate::fuzz::in_memory;
 use crate::measure::instructions;
 use crate::tools::*;
-use crate::workspace::{cargo, root};
+use crate::workspace::{cargo, root, target_directory};
 use crate::{image, kubernetes, releases, simulate, suites};
 
 /// Named apart from any image that the user may have built.
@@ -20,6 +21,8 @@ const WAITING_TESTS_AT_ONCE: &str = "4";
 /// The modules of `tests/extended.rs` that are steps. A test belongs to the first that contains it.
 const MODULES: [&str; 9] =
     ["cluster::upgrade", "cluster", "backup", "compat", "compose", "import", "redis_rs", "sizing", "tidy"];
+/// Stands for [`long::TESTS`] where a module is expected.
+const LONG: &str = "long";
 const SERVERS: [Tool; 3] = [REDIS, NEWEST_REDIS, VALKEY];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,13 +124,12 @@ fn clusters() -> Vec<Definition> {
         black_box("instructions", |_| xtask_with_binary(&["instructions", "--check"]))
             .provided(instructions::require_for_check),
         module("cluster", "cluster", TESTS_AT_ONCE).needs(&[STRACE, REDIS_CLI]),
-        pytest("clients python", PYTHON, "tests/clients")
-            .needs(&[REDIS, REDIS_CLI, OPENSSL])
-            .needs(&CLIENTS)
-            .with(|command| command.args(["-m", "not jedis"]))
-            .with(|command| command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"])),
+        module("long rust", LONG, TESTS_AT_ONCE).needs(&[REDIS_CLI]).provided(releases::require),
+        python_clients("clients python", "not jedis and not long"),
+        python_clients("long python", "long"),
         module("upgrades", "cluster::upgrade", TESTS_AT_ONCE).provided(releases::require),
-        pytest("browser", PYTHON_CONSOLE, "tests/console").needs(&[CHROMIUM, REDIS_CLI]),
+        browser("browser", "not long"),
+        browser("long console", "long"),
         module("import", "import", WAITING_TESTS_AT_ONCE)
             .needs(&SERVERS)
             .needs(&[OPENSSL])
@@ -154,6 +156,20 @@ fn clusters() -> Vec<Definition> {
             .builds(Target::Test("node"))
             .needs(&[IPROUTE]),
     ]
+}
+
+fn python_clients(name: &str, markers: &'static str) -> Definition {
+    pytest(name, PYTHON, "tests/clients")
+        .needs(&[REDIS, REDIS_CLI, OPENSSL])
+        .needs(&CLIENTS)
+        .with(move |command| command.args(["-m", markers]))
+        .with(|command| command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"]))
+}
+
+fn browser(name: &str, markers: &'static str) -> Definition {
+    pytest(name, PYTHON_CONSOLE, "tests/console")
+        .needs(&[CHROMIUM, REDIS_CLI])
+        .with(move |command| command.args(["-m", markers]))
 }
 
 fn require_root() -> Result<()> {
@@ -202,6 +218,11 @@ fn lints() -> Vec<Definition> {
             move |_: &_| Ok(in_directory("deploy/prometheus", &["promtool", action, "rules", file]));
         step(&format!("alerts {action}"), command).needs(&[PROMTOOL])
     };
+    // In the directory of the tests, clippy would hold the lock that `cargo test` needs. The two share hardly any compiled unit.
+    let clippy = |name: &str, arguments: &'static str| {
+        with_cargo(name, arguments)
+            .with(|command| command.env("CARGO_TARGET_DIR", target_directory().join("clippy")))
+    };
     let unit = |name: &str, program: &'static str| {
         // Some of these start processes under a timeout, so they must not run at low priority.
         step(name, move |built| Ok(built.find(Kind::Test, program)?.tests()))
@@ -218,8 +239,8 @@ fn lints() -> Vec<Definition> {
         unit("unit xtask", "xtask"),
         unit("unit fuzz", "rivermark_fuzz"),
         unit("unit containers", "rivermark-containers"),
-        with_cargo("clippy", "clippy --quiet --workspace --all-targets -- --deny warnings"),
-        with_cargo("clippy extended", "clippy --quiet --workspace --test extended -- --deny warnings"),
+        clippy("clippy", "clippy --quiet --workspace --all-targets -- --deny warnings"),
+        clippy("clippy extended", "clippy --quiet --workspace --test extended -- --deny warnings"),
     ]
 }
 
@@ -243,16 +264,24 @@ fn tests_in(built: &Artifacts, module: &str) -> Result<Command> {
     let program = built.find(Kind::Test, "extended")?;
     let list = String::from_utf8(program.tests().arg("--list").output()?.stdout)?;
     let mut command = program.tests();
-    command.arg("--exact").args(names_in(&list, module)?);
+    command.arg("--exact").args(names_in(&list, module, &long::TESTS)?);
     Ok(command)
 }
 
-/// The tests of one of [`MODULES`], from the output of `--list`.
-fn names_in<'a>(list: &'a str, module: &str) -> Result<Vec<&'a str>> {
+/// The tests of one of [`MODULES`] or of [`LONG`], from the output of `--list`.
+fn names_in<'a>(list: &'a str, module: &str, long: &[&str]) -> Result<Vec<&'a str>> {
+    let all: Vec<&str> = list.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+    for name in long {
+        ensure!(all.contains(name), "there is no test {name}: update crates/dev/xtask/src/test/long.rs");
+    }
     let mut names = Vec::new();
-    for name in list.lines().filter_map(|line| line.strip_suffix(": test")) {
-        let owner = MODULES.iter().find(|module| name.starts_with(&format!("{module}::")));
-        if *owner.with_context(|| format!("no step runs {name}: add one for its module"))? == module {
+    for name in all {
+        let owner = if long.contains(&name) {
+            Some(LONG)
+        } else {
+            MODULES.into_iter().find(|module| name.starts_with(&format!("{module}::")))
+        };
+        if owner.with_context(|| format!("no step runs {name}: add one for its module"))? == module {
             names.push(name);
         }
     }
@@ -327,11 +356,20 @@ mod tests {
     #[test]
     fn each_test_belongs_to_exactly_one_step() {
         let list = "cluster::goals::a: test\ncluster::upgrade::b: test\nimport::redis_cluster::c: test\n";
-        assert_eq!(names_in(list, "cluster").expect("found"), ["cluster::goals::a"]);
-        assert_eq!(names_in(list, "cluster::upgrade").expect("found"), ["cluster::upgrade::b"]);
-        assert!(names_in(list, "backup").is_err(), "a step without tests would pass");
-        let error = names_in(&format!("{list}new::d: test\n"), "cluster").expect_err("nobody runs it");
+        assert_eq!(names_in(list, "cluster", &[]).expect("found"), ["cluster::goals::a"]);
+        assert_eq!(names_in(list, "cluster::upgrade", &[]).expect("found"), ["cluster::upgrade::b"]);
+        assert!(names_in(list, "backup", &[]).is_err(), "a step without tests would pass");
+        let error = names_in(&format!("{list}new::d: test\n"), "cluster", &[]).expect_err("nobody runs it");
         assert!(error.to_string().contains("new::d"), "{error}");
+    }
+
+    #[test]
+    fn a_long_test_leaves_the_step_of_its_module_and_must_exist() {
+        let list = "cluster::a: test\ncluster::b: test\n";
+        assert_eq!(names_in(list, "cluster", &["cluster::b"]).expect("found"), ["cluster::a"]);
+        assert_eq!(names_in(list, LONG, &["cluster::b"]).expect("found"), ["cluster::b"]);
+        let error = names_in(list, "cluster", &["cluster::renamed"]).expect_err("no such test");
+        assert!(error.to_string().contains("cluster::renamed"), "{error}");
     }
 
     #[test]
