@@ -31,6 +31,7 @@ fn the_lines_of_the_manual_do_what_it_says() {
     add_and_remove_a_node(&compose, &mut page);
     assert!(page.run("reshard").contains("the cluster has 2 stream shards"));
     assert_eq!(length(&compose, ROUTER, "orders"), 4);
+    undo_a_flush(&compose, &mut page);
 
     page.run("down");
     let has_data = |page: &Page<'_>| page.output("docker volume inspect rivermark_node-1").status.success();
@@ -130,6 +131,14 @@ fn add_and_remove_a_node(compose: &Compose, page: &mut Page<'_>) {
         status["healthy"] == true && list(&status["nodes"]).len() == 3 && !holds_replicas(status)
     });
     page.succeeds("rivermark doctor");
+}
+
+fn undo_a_flush(compose: &Compose, page: &mut Page<'_>) {
+    page.run("up -d archive");
+    wait_until("the archive has a point", || compose.logs("archive").contains("the archive is complete"));
+    assert!(!ask(compose, ROUTER, "FLUSHALL").is_error());
+    page.run("--before-flush");
+    assert_eq!(length(compose, ROUTER, "orders"), 4);
 }
 
 fn one_container(compose: &Compose, page: &mut Page<'_>) {

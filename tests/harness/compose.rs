@@ -172,7 +172,16 @@ impl Drop for Compose {
     fn drop(&mut self) {
         let report = doctor(self.http_port(0)).filter(|_| !std::thread::panicking());
         // A failing test has already said why, and what it leaves behind would only disturb the next one.
-        let _ = self.compose(&["--profile", "spare", "down", "--volumes", "--timeout", "1"]);
+        let _ = self.compose(&[
+            "--profile",
+            "spare",
+            "--profile",
+            "archive",
+            "down",
+            "--volumes",
+            "--timeout",
+            "1",
+        ]);
         if let Some(report) = report {
             assert_eq!(report["replicas_differ"], false, "{report:#}");
         }
