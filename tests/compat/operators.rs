@@ -208,7 +208,7 @@ fn client_list_has_the_fields_of_redis_in_their_order() {
 }
 
 #[test]
-fn info_has_the_sections_of_redis_and_one_for_history() {
+fn info_has_the_sections_of_redis_and_those_for_time_and_history() {
     let redis = RedisServer::start(&[]);
     let cluster = Cluster::start(1, 1);
     for command in ["INFO", "INFO all", "INFO everything", "INFO default", "INFO server cpu keyspace"] {
@@ -218,9 +218,12 @@ fn info_has_the_sections_of_redis_and_one_for_history() {
         };
         let mut expected = titles(redis.port());
         if !command.contains("server") {
-            // The only section that Redis lacks.
+            // Redis lacks these sections.
             let keyspace = expected.iter().position(|title| title == "# Keyspace").expect("a keyspace");
             expected.insert(keyspace, "# History".to_owned());
+            if matches!(command, "INFO all" | "INFO everything") {
+                expected.insert(keyspace, "# Time".to_owned());
+            }
         }
         assert_eq!(titles(cluster.port(0)), expected, "{command}");
     }
