@@ -11,14 +11,13 @@ pub(crate) mod merge;
 mod merge_report;
 mod policies;
 mod restored;
+pub(crate) mod selection;
+pub(crate) mod source;
 
-use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
-use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::scripts::AddLibraries;
@@ -26,15 +25,13 @@ use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_commands::command::{MergeMode, MergeResult};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
-use rivermark_types::glob::glob_matches;
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_types::UnixMillis;
 
-use crate::archive::{self, Archive, Databases, Wanted};
+use crate::archive::{self, Archive, Wanted};
 use crate::arguments::RestoreArguments;
-use crate::catalog::Catalog;
-use crate::chain::{Chain, Policies};
-use crate::listing::{ListedStream, encoded};
-use crate::loads::{Target, split_into_calls};
+use crate::chain::Chain;
+use crate::listing::ListedStream;
+use crate::loads::Target;
 use crate::progress::Progress;
 use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
@@ -47,11 +44,11 @@ use crate::restore::job_queues::{JobQueues, Pass};
 use crate::restore::loader::{Loader, find_progress};
 use crate::restore::merge_report::MergeReport;
 use crate::restore::restored::Restored;
+use crate::restore::selection::{NO_RETENTION_ID, Selection};
+use crate::restore::source::Source;
 
 /// How many of the skipped streams are named.
 const SKIPPED_NAMES_MAX: usize = 20;
-/// Marks the id of a restore with `--no-retention`. If a run could resume one of the other kind, only some streams would keep their entries.
-const NO_RETENTION_ID: u64 = 1 << 40;
 const MERGE_ID: u64 = 1 << 41;
 const DRY_RUN_ID: u64 = 1 << 42;
 
@@ -66,41 +63,6 @@ pub fn restore<'a>(
         Box::pin(abandon(arguments, connecting))
     } else {
         Box::pin(run(arguments, connecting))
-    }
-}
-
-/// The checked backup, and what is to be restored of it.
-struct Source<'a> {
-    chain: &'a Chain,
-    catalog: &'a Catalog,
-    selection: &'a Selection,
-    policies: &'a Policies,
-    /// The size of the selected records.
-    bytes: u64,
-    /// The beginning of an error that leaves the restore unfinished.
-    unfinished: &'static str,
-}
-
-impl Source<'_> {
-    /// Only one batch of keys is in memory at a time.
-    fn batches(&self) -> impl Iterator<Item = io::Result<Vec<ListedStream>>> {
-        // A name keeps its part of the catalog in memory, however few of those keys are selected.
-        let detached = |listed: ListedStream| ListedStream { key: listed.key.detached(), ..listed };
-        let streams = self.selection.streams(self.catalog).map(move |listed| listed.map(detached));
-        let size = |listed: &io::Result<ListedStream>| {
-            listed.as_ref().map_or(0, |it| it.key.name().len() + size_of_val(&it.spans[..]))
-        };
-        split_into_calls(streams, size).map(|batch| batch.into_iter().collect())
-    }
-
-    fn targets<'a>(&self, batch: &'a [ListedStream]) -> Vec<Target<'a>> {
-        let target = |listed| {
-            let mut target = Target::new(listed, self.selection.prefix.as_deref().unwrap_or_default());
-            target.drops_retention =
-                self.selection.no_retention && policies::retention(&target, self.policies).is_some();
-            target
-        };
-        batch.iter().map(target).collect()
     }
 }
 
@@ -351,94 +313,6 @@ async fn abandon(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) ->
         );
     }
     Ok(())
-}
-
-/// Which streams are restored, and under which names.
-struct Selection {
-    prefix: Option<Bytes>,
-    patterns: Vec<Bytes>,
-    databases: Databases,
-    skip_existing: bool,
-    no_retention: bool,
-}
-
-impl Selection {
-    fn of(arguments: &RestoreArguments) -> Self {
-        let bytes = |text: &std::ffi::OsString| Bytes::copy_from_slice(text.as_bytes());
-        let mut patterns: Vec<Bytes> = arguments.patterns.iter().map(bytes).collect();
-        patterns.sort();
-        Self {
-            prefix: arguments.into.as_ref().map(bytes),
-            patterns,
-            databases: arguments
-                .databases
-                .iter()
-                .copied()
-                .map(Databases::only)
-                .reduce(Databases::union)
-                .unwrap_or(Databases::ALL),
-            skip_existing: arguments.skip_existing,
-            no_retention: arguments.no_retention,
-        }
-    }
-
-    fn includes_metadata(&self, mode: Mode) -> bool {
-        mode == Mode::Exclusive && self.prefix.is_none() && self.has_all_keys()
-    }
-
-    fn has_all_keys(&self) -> bool {
-        self.patterns.is_empty() && self.databases == Databases::ALL
-    }
-
-    /// Deterministic for the same selection from the same backup.
-    fn id(&self, backup: u64) -> u64 {
-        // An earlier release, which has no `--db`, may have begun the restore.
-        let databases =
-            if self.databases == Databases::ALL { 0 } else { crc32c::crc32c(&encoded(&self.databases)) };
-        backup
-            ^ u64::from(databases)
-            ^ (u64::from(self.no_retention) * NO_RETENTION_ID)
-            ^ u64::from(crc32c::crc32c_append(
-                crc32c::crc32c(&encoded(&self.prefix)),
-                &encoded(&self.patterns),
-            ))
-    }
-
-    fn contains(&self, key: &StreamKey) -> bool {
-        self.databases.contains(key.database())
-            && (self.patterns.is_empty()
-                || self.patterns.iter().any(|pattern| glob_matches(pattern, key.name())))
-    }
-
-    fn streams(&self, catalog: &Catalog) -> impl Iterator<Item = io::Result<ListedStream>> {
-        catalog
-            .streams()
-            .filter(move |listed| listed.as_ref().map_or(true, |listed| self.contains(&listed.key)))
-    }
-
-    /// The size of the selected records.
-    ///
-    /// # Errors
-    /// Also if a pattern matches no key.
-    fn bytes_in(&self, catalog: &Catalog) -> anyhow::Result<u64> {
-        if self.has_all_keys() {
-            return Ok(catalog.record_bytes());
-        }
-        let mut unmatched = self.patterns.clone();
-        let mut bytes = 0;
-        for listed in self.streams(catalog) {
-            let listed = listed?;
-            unmatched.retain(|pattern| !glob_matches(pattern, listed.key.name()));
-            bytes += listed.bytes();
-        }
-        if let Some(pattern) = unmatched.first() {
-            bail!(
-                "no key in the backup matches '{}': `rivermark backup --verify` lists its streams",
-                rivermark_output::printable(pattern)
-            );
-        }
-        Ok(bytes)
-    }
 }
 
 /// Records a new restore in the cluster, unless existing streams are a reason to refuse it.
