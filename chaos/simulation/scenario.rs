@@ -16,6 +16,7 @@ mod functions;
 mod goal;
 mod hidden_damage;
 mod history;
+mod job_queue;
 mod lagging;
 mod ledger;
 mod migration;

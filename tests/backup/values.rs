@@ -151,6 +151,62 @@ fn a_merge_leaves_out_a_queue_whose_new_jobs_would_overwrite_the_restored_ones()
 }
 
 #[test]
+fn no_restore_puts_jobs_where_new_ones_would_overwrite_them() {
+    let cluster = Cluster::start(1, 3);
+    let operator = Operator::new();
+    for _ in 0..3 {
+        add_job(&cluster, "bull:mail", "old");
+    }
+    operator.succeeds(&cluster, "backup file", "6 values");
+    let has_old_job = || text(&cluster, "HGET bull:mail:3 data") == "old";
+    // The space at the end of an option is an empty argument.
+    let modes = ["--merge", "--skip-existing", "--into "];
+    let only_jobs = "restore file --match bull:mail:[0-9]* --match bull:mail:wait";
+
+    send(&cluster, "FLUSHALL");
+    operator.fails(&cluster, only_jobs, "without its counter");
+    for mode in modes {
+        operator.fails(&cluster, &format!("{only_jobs} {mode}"), "without its counter");
+    }
+    assert_eq!(send(&cluster, "DBSIZE"), Reply::Integer(0));
+    operator.succeeds(&cluster, &format!("{only_jobs} --into old:"), "restored 4 values");
+
+    add_job(&cluster, "bull:mail", "new");
+    for line in ["restore file", only_jobs, "restore file --match bull:mail:3"] {
+        for mode in modes {
+            let status = if mode == "--skip-existing" { 0 } else { 1 };
+            let mut restore = operator.command(&cluster, &format!("{line} {mode}"));
+            ends(&mut restore, status, "the BullMQ queue bull:mail is left out");
+            assert!(!has_old_job(), "{line} {mode}");
+        }
+    }
+    operator.succeeds(&cluster, "restore file --match *:events --skip-existing", "skipped 1 key");
+
+    for mode in modes {
+        send(&cluster, "FLUSHALL");
+        operator.succeeds(&cluster, &format!("restore file {mode}"), "restored 6 values and 1 stream");
+        send(&cluster, "DEL bull:mail:3 bull:mail:wait");
+        let line = format!("restore file --match bull:mail:3 --match bull:mail:wait {mode}");
+        operator.succeeds(&cluster, &line, "restored 2 values");
+        assert!(has_old_job(), "{mode}");
+    }
+}
+
+#[test]
+fn the_advice_for_a_queue_that_is_left_out_warns_of_flows() {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    for queue in ["bull:mail", "bull:mail", "bull:report"] {
+        add_job(&cluster, queue, "old");
+    }
+    send(&cluster, "ZADD bull:report:waiting-children 1 1");
+    operator.succeeds(&cluster, "backup file", "2 streams");
+    send(&cluster, "FLUSHALL");
+    add_job(&cluster, "bull:mail", "new");
+    operator.fails(&cluster, "restore file --merge", "flows, which do not work under a prefix");
+}
+
+#[test]
 fn a_worker_that_runs_during_a_merge_finds_the_data_of_each_job() {
     const JOBS: usize = 3000;
     let cluster = Cluster::start(1, 1);

@@ -32,6 +32,8 @@ def test_no_new_job_overwrites_a_restored_one(tmp_path: Path) -> None:
         _, output = terminal.start("exec rivermark backup --follow archive --every 200ms")
         wait_until(lambda: "the archive is complete" in output.read_text())
         terminal.run("redis-cli FLUSHALL")
+        status, printed = terminal.attempt(f"{merge.strip()} --match 'bull:mail:[0-9]*'")
+        assert status == 1 and "without its counter" in printed, printed
         add(10, 12)
         status, printed = terminal.attempt(merge)
         assert status == 1 and "the BullMQ queue bull:mail is left out" in printed, printed

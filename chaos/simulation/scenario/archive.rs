@@ -1,5 +1,5 @@
 //! The scenario in which the real archiver runs through random faults, and is killed now and then. Every point that it has stored is
-//! then restored, and must be the cluster at that instant.
+//! then restored, and must be the cluster at that instant. At the end, job queues are merged (`job_queue.rs`).
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use rivermark_stream::invariants;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ledger::{self, Ledger};
-use super::{ScenarioResult, expect, wait};
+use super::{ScenarioResult, expect, job_queue, wait};
 use crate::cluster::{ClusterSpec, latest_topology};
 use crate::final_checks::get_json;
 use crate::nemesis::Nemesis;
@@ -115,7 +115,7 @@ async fn run_clients(nodes: u64, cluster_id: u128, has_faults: &Cell<bool>) -> S
         sleep(INTERVAL).await;
     }
     ledger.remove().await;
-    Ok(())
+    Box::pin(job_queue::merge_while_jobs_are_added(nodes, cluster_id)).await
 }
 
 /// Switches the faults on and off. Returns the times up to which the status has called the archive complete.

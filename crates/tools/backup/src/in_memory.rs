@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rivermark_commands::command::{MergeResult, Settings};
+use rivermark_commands::command::{MergeMode, MergeResult, Settings};
 use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder};
 use rivermark_raft::AdminClient;
 use rivermark_stream::Machine;
@@ -12,7 +12,7 @@ use rivermark_types::{SessionId, StreamKey, versions};
 
 use crate::arguments::ClusterArguments;
 use crate::catalog::Catalog;
-use crate::chain::Chain;
+use crate::chain::{Chain, Policies};
 use crate::listing::ListedStream;
 use crate::live::read_cluster;
 use crate::loads::{LOAD_BYTES_TARGET, Target};
@@ -20,8 +20,12 @@ use crate::progress::Progress;
 use crate::reader::BackupFile;
 use crate::remote::RemoteCluster;
 use crate::restore::existing::Mode;
+use crate::restore::job_queues::{QueueNames, QueueResult};
 use crate::restore::loader::Loader;
-use crate::restore::merge::{merge, mode};
+use crate::restore::merge::{merge, merge_in_passes, mode};
+use crate::restore::queue_checks::find_queues;
+use crate::restore::selection::Selection;
+use crate::restore::source::Source;
 use crate::writer::Writer;
 
 const NAME: &str = "the backup in memory";
@@ -107,6 +111,30 @@ impl InMemoryBackup {
             &Progress::new("merging", 0),
         )
         .await
+    }
+
+    /// Merges the keys that match a pattern as `rivermark restore --merge` does. Returns the results of their BullMQ queues.
+    ///
+    /// # Errors
+    /// The errors of [`Self::restore`], and the refusal of the pattern.
+    pub async fn merge_queues(
+        &self,
+        operator: AdminClient,
+        pattern: &str,
+    ) -> anyhow::Result<Vec<QueueResult>> {
+        let (chain, _) = self.open()?;
+        let remote = connect(operator).await?;
+        let source = Source {
+            chain: &chain,
+            catalog: &chain.latest().catalog()?,
+            selection: &Selection::matching(vec![pattern.to_owned().into()]),
+            policies: &Policies::new(),
+            bytes: 0,
+            unfinished: "",
+        };
+        let mut queues = find_queues(&remote, &source, QueueNames::default()).await?;
+        merge_in_passes(&remote, &source, &mut queues, MergeMode::Whole, |_, _| ()).await?;
+        Ok(queues.by_name.into_values().map(|queue| queue.result).collect())
     }
 
     fn open(&self) -> anyhow::Result<(Chain, Vec<ListedStream>)> {

@@ -5,15 +5,17 @@
 //! already exist, and `merge.rs` merges into them.
 
 pub(crate) mod existing;
-mod job_queues;
+pub(crate) mod job_queues;
 pub(crate) mod loader;
 pub(crate) mod merge;
 mod merge_report;
 mod policies;
+pub(crate) mod queue_checks;
 mod restored;
 pub(crate) mod selection;
 pub(crate) mod source;
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -25,7 +27,7 @@ use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_commands::command::{MergeMode, MergeResult};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
-use rivermark_types::UnixMillis;
+use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::archive::{self, Archive, Wanted};
 use crate::arguments::RestoreArguments;
@@ -40,9 +42,10 @@ use crate::report::{
     warn_of_unfinished_restore,
 };
 use crate::restore::existing::{Mode, first_existing};
-use crate::restore::job_queues::{JobQueues, Pass};
+use crate::restore::job_queues::{JobQueues, QueueNames, may_be_counter};
 use crate::restore::loader::{Loader, find_progress};
 use crate::restore::merge_report::MergeReport;
+use crate::restore::queue_checks::{find_queues, report_queues};
 use crate::restore::restored::Restored;
 use crate::restore::selection::{NO_RETENTION_ID, Selection};
 use crate::restore::source::Source;
@@ -75,11 +78,12 @@ fn open_files(paths: &[PathBuf]) -> anyhow::Result<Chain> {
     }
 }
 
-/// Also returns the connection, which it may have used.
+/// Also returns the connection, which it may have used. `names` gets the keys that it leaves out.
 async fn open_archive<'a>(
     location: &Path,
     arguments: &RestoreArguments,
     selection: &mut Selection,
+    names: &RefCell<QueueNames>,
     mut connecting: ConnectFuture<'a>,
 ) -> anyhow::Result<(Chain, ConnectFuture<'a>)> {
     /// As milliseconds, a smaller number would be a time before 1974.
@@ -102,14 +106,22 @@ async fn open_archive<'a>(
     if arguments.merge {
         selection.databases = selection.databases.intersection(point.flushed);
     }
-    Ok((archive.read(&point, &|key| selection.contains(key))?, connecting))
+    let is_wanted = |key: &StreamKey| {
+        let is_wanted = selection.contains(key) || may_be_counter(key);
+        if !is_wanted {
+            names.borrow_mut().add_name(key);
+        }
+        is_wanted
+    };
+    Ok((archive.read(&point, &is_wanted)?, connecting))
 }
 
 async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> anyhow::Result<()> {
     let started = Instant::now();
     let mut selection = Selection::of(arguments);
+    let names = RefCell::default();
     let (chain, connecting) = match &arguments.archive {
-        Some(location) => open_archive(location, arguments, &mut selection, connecting).await?,
+        Some(location) => open_archive(location, arguments, &mut selection, &names, connecting).await?,
         None => (open_files(&arguments.files)?, connecting),
     };
     let latest = chain.latest();
@@ -129,10 +141,11 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
         bytes,
         unfinished,
     };
+    let mut queues = find_queues(&remote, &source, names.into_inner()).await?;
     let selection_id = selection.id(latest.id());
     if arguments.merge {
         let id = selection_id ^ if arguments.dry_run { DRY_RUN_ID } else { MERGE_ID };
-        return run_merge(&remote, &source, merge::mode(arguments.dry_run), id, started).await;
+        return run_merge(&remote, &source, queues, merge::mode(arguments.dry_run), id, started).await;
     }
     let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
     let mode = match interrupted {
@@ -143,7 +156,7 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
         None => begin(&remote, &source).await?,
     };
     let (restored, skipped) =
-        load(&remote, &source, mode, interrupted.is_some()).await.context(unfinished)?;
+        load(&remote, &source, &mut queues, mode, interrupted.is_some()).await.context(unfinished)?;
     remote.propose(&Command::EndRestore(mode.restore_id(selection_id))).await.context(unfinished)?;
     let metadata = if selection.includes_metadata(mode) {
         users_and_settings(&latest.topology)
@@ -153,6 +166,7 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     restored.report(&metadata);
     report_skipped(&skipped, interrupted.is_some());
     report_end(latest, &restored, started);
+    report_queues(&queues, selection.skip_existing)?;
     ensure!(
         selection.skip_existing || skipped.count == 0,
         "only the missing streams were restored, because the others exist and may differ from the backup. Add \
@@ -174,6 +188,7 @@ fn how_to_resume(arguments: &RestoreArguments) -> &'static str {
 async fn load(
     remote: &RemoteCluster,
     source: &Source<'_>,
+    queues: &mut JobQueues,
     mode: Mode,
     is_resumed: bool,
 ) -> anyhow::Result<(Restored, SomeNames)> {
@@ -181,8 +196,24 @@ async fn load(
     let mut restored = Restored::default();
     let mut skipped = SomeNames::up_to(SKIPPED_NAMES_MAX);
     let mut has_modified = false;
-    for batch in source.batches() {
-        let batch = batch?;
+    let batches = queues.passes().iter().flat_map(|pass| source.batches().map(move |batch| (*pass, batch)));
+    for (pass, batch) in batches {
+        let mut batch = batch?;
+        batch.retain(|listed| queues.pass_of(listed) == Some(pass));
+        if mode == Mode::SkipExisting {
+            // A merge skips a live value too, and also tells whether it differs.
+            let of_queues: Vec<_> = batch.extract_if(.., |it| it.is_value() && queues.contains(it)).collect();
+            let targets = source.targets(&of_queues);
+            let results = merge::merge(remote, source.chain, &targets, MergeMode::Whole, &progress).await?;
+            for (target, result) in targets.iter().zip(results) {
+                queues.add_result(target.listed, &result);
+                if result == MergeResult::Created {
+                    restored.add(target, source.policies);
+                } else {
+                    skipped.add(|| stream_name(&target.key));
+                }
+            }
+        }
         let mut targets = source.targets(&batch);
         let mut loader = Loader::new(remote, source.chain, mode);
         match mode {
@@ -195,6 +226,9 @@ async fn load(
         loader.load(&targets, &progress).await?;
         for target in targets.iter().filter(|target| !loader.skipped.contains(&target.key)) {
             restored.add(target, source.policies);
+            if loader.modified.contains(&target.key) {
+                queues.add_differing(target.listed);
+            }
         }
         for key in &loader.skipped {
             skipped.add(|| stream_name(key));
@@ -205,10 +239,14 @@ async fn load(
             has_modified = true;
         }
     }
-    ensure!(
-        !has_modified,
-        "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
-    );
+    drop(progress);
+    if has_modified {
+        // The error below names the cause.
+        drop(report_queues(queues, false));
+        bail!(
+            "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
+        );
+    }
     Ok((restored, skipped))
 }
 
@@ -216,48 +254,34 @@ async fn load(
 async fn run_merge(
     remote: &RemoteCluster,
     source: &Source<'_>,
+    mut queues: JobQueues,
     mode: MergeMode,
     id: u64,
     started: Instant,
 ) -> anyhow::Result<()> {
-    let mut queues = JobQueues::find(|| source.selection.streams(source.catalog))?;
     // Streams that have expired in the backup are included, because a live stream may have a later expiry.
     // A cluster that cannot merge must not be left with an unfinished restore.
     remote.prepare_merges(&[]).await?;
     remote.propose(&Command::BeginRestore(id)).await?;
-    let progress = Progress::new("merging", source.bytes);
     let mut restored = Restored::default();
     let mut existing = MergeReport::default();
-    for pass in Pass::ALL {
-        for batch in source.batches() {
-            let mut batch = batch.context(source.unfinished)?;
-            batch.retain(|listed| queues.pass_of(listed) == Some(pass));
-            let targets = source.targets(&batch);
-            let results = merge::merge(remote, source.chain, &targets, mode, &progress)
-                .await
-                .context(source.unfinished)?;
-            for (target, result) in targets.iter().zip(results) {
-                queues.add_result(target.listed, &result);
-                if result == MergeResult::Created {
-                    restored.add(target, source.policies);
-                } else {
-                    existing.add(target, &result, source.policies);
-                }
-            }
-        }
-    }
-    existing.add_queues(&queues);
-    drop(progress);
+    let count = |target: &Target<'_>, result: &MergeResult| match result {
+        MergeResult::Created => restored.add(target, source.policies),
+        _ => existing.add(target, result, source.policies),
+    };
+    merge::merge_in_passes(remote, source, &mut queues, mode, count).await.context(source.unfinished)?;
     remote.propose(&Command::EndRestore(id)).await.context(source.unfinished)?;
     if mode == MergeMode::DryRun {
         say!("dry run: nothing was changed");
         say!("would restore {}", restored.alive);
-        return existing.report(mode);
+    } else {
+        restored.report("no users or settings");
     }
-    restored.report("no users or settings");
     let merged = existing.report(mode);
-    report_end(source.chain.latest(), &restored, started);
-    merged
+    if mode != MergeMode::DryRun {
+        report_end(source.chain.latest(), &restored, started);
+    }
+    merged.and(report_queues(&queues, false))
 }
 
 fn report_end(latest: &BackupFile, restored: &Restored, started: Instant) {

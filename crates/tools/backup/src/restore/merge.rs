@@ -12,6 +12,8 @@ use crate::chain::Chain;
 use crate::loads::{LOAD_BYTES_TARGET, Target, split_into_calls};
 use crate::progress::Progress;
 use crate::remote::RemoteCluster;
+use crate::restore::job_queues::JobQueues;
+use crate::restore::source::Source;
 
 /// A stream is loaded again if its temporary key was deleted, or the response to its merge was lost.
 const ATTEMPTS_MAX: usize = 3;
@@ -39,6 +41,30 @@ fn temporary_key(key: &StreamKey) -> StreamKey {
 
 pub(crate) fn mode(is_dry_run: bool) -> MergeMode {
     if is_dry_run { MergeMode::DryRun } else { MergeMode::Whole }
+}
+
+/// Merges the selected keys, and passes the result of each to `visit`.
+pub(crate) async fn merge_in_passes(
+    remote: &RemoteCluster,
+    source: &Source<'_>,
+    queues: &mut JobQueues,
+    mode: MergeMode,
+    mut visit: impl FnMut(&Target<'_>, &MergeResult),
+) -> anyhow::Result<()> {
+    let progress = Progress::new("merging", source.bytes);
+    for pass in queues.passes() {
+        for batch in source.batches() {
+            let mut batch = batch?;
+            batch.retain(|listed| queues.pass_of(listed) == Some(*pass));
+            let targets = source.targets(&batch);
+            let results = merge(remote, source.chain, &targets, mode, &progress).await?;
+            for (target, result) in targets.iter().zip(results) {
+                queues.add_result(target.listed, &result);
+                visit(target, &result);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns a result for each target.

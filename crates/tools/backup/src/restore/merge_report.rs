@@ -6,7 +6,6 @@ use rivermark_output::{human, printable, say, say_err};
 use crate::chain::Policies;
 use crate::loads::Target;
 use crate::report::{SomeNames, counted, stream_name};
-use crate::restore::job_queues::{JobQueues, QueueResult};
 use crate::restore::policies::all_options;
 
 /// How many of the merged streams are described.
@@ -20,8 +19,6 @@ pub(super) struct MergeReport {
     differing: SomeNames,
     /// One line for each key that is unchanged or incomplete.
     failures: Vec<String>,
-    /// The same for each job queue.
-    queue_failures: Vec<String>,
 }
 
 impl Default for MergeReport {
@@ -34,7 +31,6 @@ impl Default for MergeReport {
             details: Vec::new(),
             differing,
             failures: Vec::new(),
-            queue_failures: Vec::new(),
         }
     }
 }
@@ -47,19 +43,6 @@ impl MergeReport {
             MergeResult::Refused(refusal) => self.failures.push(format!("{}: {}", name(), explain(*refusal))),
             MergeResult::Kept { is_equal: false } => self.differing.add(name),
             MergeResult::Created | MergeResult::Kept { is_equal: true } => {}
-        }
-    }
-
-    pub fn add_queues(&mut self, queues: &JobQueues) {
-        for (queue, result) in &queues.0 {
-            let problem = match result {
-                QueueResult::Whole => continue,
-                QueueResult::LeftOut => "is left out, because it has got new jobs since the backup",
-                QueueResult::Incomplete => {
-                    "may lack jobs of the backup, because clients have changed its keys"
-                }
-            };
-            self.queue_failures.push(format!("the BullMQ queue {} {problem}", stream_name(queue)));
         }
     }
 
@@ -110,19 +93,13 @@ impl MergeReport {
         for name in &self.differing.names {
             say!("  {name}");
         }
-        for failure in self.failures.iter().chain(&self.queue_failures) {
+        for failure in &self.failures {
             say_err!("not merged: {failure}");
         }
         anyhow::ensure!(
             self.failures.is_empty(),
             "{} unchanged or incomplete. To get the backup's entries under another name, restore with --match and --into",
             counted(self.failures.len() as u64, "key is", "keys are")
-        );
-        anyhow::ensure!(
-            self.queue_failures.is_empty(),
-            "{} unchanged or incomplete. If a queue lacks jobs, restore it under another prefix with --match and --into, and run a \
-             worker with that prefix",
-            counted(self.queue_failures.len() as u64, "queue is", "queues are")
         );
         Ok(())
     }

@@ -21,12 +21,16 @@ pub(super) const NO_RETENTION_ID: u64 = 1 << 40;
 pub(crate) struct Selection {
     pub prefix: Option<Bytes>,
     patterns: Vec<Bytes>,
-    databases: Databases,
-    skip_existing: bool,
-    no_retention: bool,
+    pub databases: Databases,
+    pub skip_existing: bool,
+    pub no_retention: bool,
 }
 
 impl Selection {
+    pub fn matching(patterns: Vec<Bytes>) -> Self {
+        Self { prefix: None, patterns, databases: Databases::ALL, skip_existing: false, no_retention: false }
+    }
+
     pub fn of(arguments: &RestoreArguments) -> Self {
         let bytes = |text: &std::ffi::OsString| Bytes::copy_from_slice(text.as_bytes());
         let mut patterns: Vec<Bytes> = arguments.patterns.iter().map(bytes).collect();
@@ -50,7 +54,11 @@ impl Selection {
         mode == Mode::Exclusive && self.prefix.is_none() && self.has_all_keys()
     }
 
-    pub fn has_all_keys(&self) -> bool {
+    pub fn renames(&self) -> bool {
+        self.prefix.as_ref().is_some_and(|prefix| !prefix.is_empty())
+    }
+
+    fn has_all_keys(&self) -> bool {
         self.patterns.is_empty() && self.databases == Databases::ALL
     }
 
