@@ -1,6 +1,6 @@
 #!/bin/sh
 # What operators do with the Debian package, from its installation to its removal. It runs as root on a
-# machine of its own that has systemd, redis-cli and /package.deb.
+# machine of its own that has systemd, redis-cli and /package.deb. Its argument is the README's example, as a script.
 set -eux
 
 ready() {
@@ -33,6 +33,8 @@ systemctl enable --now rivermark@1 rivermark@2 rivermark@3
 for node in 1 2 3; do ready node-$node || fail "node $node"; done
 redis-cli -e -p 6379 XADD orders '*' item 1
 [ "$(redis-cli -e -p 6381 XLEN orders)" = 1 ]
+sh -c "$1" || fail "the README's example"
+redis-cli -e DEL signups
 
 # The nodes authenticate with the secret that the package generated, and so do commands that change the
 # cluster.

@@ -1,5 +1,5 @@
 //! `cargo xtask package` makes everything that is shipped, from one binary. Each package is then installed in
-//! an otherwise empty environment, where it has to bring up a cluster that accepts XADD.
+//! an otherwise empty environment, where it has to bring up a cluster that runs the README's example.
 
 mod contents;
 mod debian;

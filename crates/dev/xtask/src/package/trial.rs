@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 
 use super::{output_of, run_tool, tarball};
 use crate::tools::{DEBIAN_IMAGE, require, succeeds};
@@ -92,10 +92,18 @@ fn quiet(command: &mut Command) -> &mut Command {
     command.stdout(Stdio::null())
 }
 
-/// The output of redis-cli, run in this network.
-fn redis_cli(client: &DebianImage, network: &str, command: &[&str]) -> Result<String> {
+/// The commands of the README's example, as a shell script that fails unless the last of them returns the entry.
+fn readme_example() -> Result<String> {
+    let readme = std::fs::read_to_string(root().join("README.md"))?;
+    let commands: Vec<&str> = readme.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
+    ensure!(!commands.is_empty(), "the README has no example whose lines begin with `$ `");
+    Ok(format!("({}) | tee /tmp/replies >&2; test \"$(tail -n 1 /tmp/replies)\" = ann", commands.join("; ")))
+}
+
+/// The output of a command that runs in this network.
+fn run_client(client: &DebianImage, network: &str, command: &[&str]) -> Result<String> {
     let mut run = Command::new("docker");
-    run.args(["run", "--rm", "--network", network, &client.0.0, "redis-cli", "-e"]).args(command);
+    run.args(["run", "--rm", "--network", network, &client.0.0]).args(command);
     Ok(output_of(&mut run)?.trim().to_owned())
 }
 
@@ -122,7 +130,7 @@ pub fn debian(file: &Path, debian: &DebianImage) -> Result<PathBuf> {
         ],
     )?;
     // The output matters only if the script fails.
-    output_of(Command::new("docker").args(["exec", &machine.0, "sh", "/trial.sh"]))?;
+    output_of(Command::new("docker").args(["exec", &machine.0, "sh", "/trial.sh", &readme_example()?]))?;
     Ok(file.to_owned())
 }
 
@@ -132,7 +140,7 @@ pub fn tarball(file: &Path, client: &DebianImage) -> Result<PathBuf> {
     let program = format!("/{}/bin/rivermark", tarball::name());
     let dev = ["--network=none", &image.0, &program, "dev", "--data-dir", "/data"];
     let container = Container::start("tarball", &dev)?;
-    check_accepts_writes(&container, &program, client)?;
+    run_readme_example(&container, &program, client)?;
     Ok(file.to_owned())
 }
 
@@ -142,24 +150,23 @@ pub fn image(file: &Path, tag: &str, client: &DebianImage) -> Result<PathBuf> {
     run_tool(quiet(Command::new("docker").args(["rmi", "--force", tag])))?;
     run_tool(quiet(Command::new("docker").args(["load", "--input"]).arg(file)))?;
     let dev = ["--network=none", "--read-only", tag, "dev", "--data-dir", "/data"];
-    check_accepts_writes(&Container::start("image", &dev)?, "/rivermark", client)?;
+    run_readme_example(&Container::start("image", &dev)?, "/rivermark", client)?;
 
     let network = Network::create()?;
     let node = Container::start("node", &["--network", &network.0, tag])?;
     node.run(&["/rivermark", "health", "--wait-seconds", "60"])?;
-    redis_cli(client, &network.0, &["-h", &node.0, "XADD", "orders", "*", "item", "book"])?;
+    run_client(
+        client,
+        &network.0,
+        &["redis-cli", "-e", "-h", &node.0, "XADD", "orders", "*", "item", "book"],
+    )?;
     Ok(file.to_owned())
 }
 
-fn check_accepts_writes(cluster: &Container, program: &str, client: &DebianImage) -> Result<()> {
+fn run_readme_example(cluster: &Container, program: &str, client: &DebianImage) -> Result<()> {
     for address in ["127.0.0.1:8379", "127.0.0.1:8380", "127.0.0.1:8381"] {
         cluster.run(&[program, "health", "--wait-seconds", "60", "--address", address])?;
     }
-    let network = format!("container:{}", cluster.0);
-    redis_cli(client, &network, &["-p", "6379", "XADD", "orders", "*", "item", "book"])?;
-    let entries = redis_cli(client, &network, &["-p", "6381", "XRANGE", "orders", "-", "+"])?;
-    if !entries.ends_with("item\nbook") {
-        bail!("an entry that was added on one node is missing on another, which returned: {entries}");
-    }
+    run_client(client, &format!("container:{}", cluster.0), &["sh", "-c", &readme_example()?])?;
     Ok(())
 }

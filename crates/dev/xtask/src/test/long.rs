@@ -1,5 +1,5 @@
 //! The tests of `tests/extended.rs` that run in the slow step `long rust` instead of the step of their module. Each takes about half
-//! a minute or more on two slow cores, and its module has shorter tests of the same feature. Python's tests have the marker `long`.
+//! a minute or more on two slow cores. Python's tests have the marker `long`.
 
 pub const TESTS: [&str; 21] = [
     "backup::archive::a_wrong_retention_is_undone_and_a_stopped_archiver_is_reported",
