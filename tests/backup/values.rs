@@ -1,6 +1,7 @@
 //! Values in backups.
 
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use rivermark_tests::cluster::binary;
 use rivermark_tests::values::Values;
@@ -147,7 +148,13 @@ fn a_merge_leaves_out_a_queue_whose_new_jobs_would_overwrite_the_restored_ones()
     for _ in 0..3 {
         add_job(&cluster, "bull:busy", "new");
     }
-    operator.fails(&cluster, "restore file --merge", "the BullMQ queue bull:busy may lack jobs");
+    send(&cluster, "DEL bull:busy:wait");
+    operator.fails(&cluster, "restore file --merge", "the BullMQ queue bull:busy is left out");
+    assert_eq!(
+        send(&cluster, "EXISTS bull:busy:wait"),
+        Reply::Integer(0),
+        "the counters are equal by chance"
+    );
 }
 
 #[test]
@@ -164,15 +171,15 @@ fn no_restore_puts_jobs_where_new_ones_would_overwrite_them() {
     let only_jobs = "restore file --match bull:mail:[0-9]* --match bull:mail:wait";
 
     send(&cluster, "FLUSHALL");
-    operator.fails(&cluster, only_jobs, "without its counter");
+    operator.fails(&cluster, only_jobs, "only a part of the BullMQ queue");
     for mode in modes {
-        operator.fails(&cluster, &format!("{only_jobs} {mode}"), "without its counter");
+        operator.fails(&cluster, &format!("{only_jobs} {mode}"), "--match 'bull:mail:*'");
     }
     assert_eq!(send(&cluster, "DBSIZE"), Reply::Integer(0));
     operator.succeeds(&cluster, &format!("{only_jobs} --into old:"), "restored 4 values");
 
     add_job(&cluster, "bull:mail", "new");
-    for line in ["restore file", only_jobs, "restore file --match bull:mail:3"] {
+    for line in ["restore file", "restore file --match bull:mail:*"] {
         for mode in modes {
             let status = if mode == "--skip-existing" { 0 } else { 1 };
             let mut restore = operator.command(&cluster, &format!("{line} {mode}"));
@@ -186,9 +193,53 @@ fn no_restore_puts_jobs_where_new_ones_would_overwrite_them() {
         send(&cluster, "FLUSHALL");
         operator.succeeds(&cluster, &format!("restore file {mode}"), "restored 6 values and 1 stream");
         send(&cluster, "DEL bull:mail:3 bull:mail:wait");
-        let line = format!("restore file --match bull:mail:3 --match bull:mail:wait {mode}");
-        operator.succeeds(&cluster, &line, "restored 2 values");
+        // It exits with 1 for any key that exists.
+        let status = i32::from(mode == "--into ");
+        let mut restore = operator.command(&cluster, &format!("restore file {mode}"));
+        ends(&mut restore, status, "restored 2 values");
         assert!(has_old_job(), "{mode}");
+        assert_eq!(send(&cluster, "DBSIZE"), Reply::Integer(7), "{mode}");
+    }
+}
+
+#[test]
+fn old_jobs_join_those_that_are_added_during_a_restore_or_before_it_resumes() {
+    const JOBS: i64 = 3000;
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    let commands = (1..JOBS)
+        .flat_map(|id| [format!("HSET bull:mail:{id} data old"), format!("LPUSH bull:mail:wait {id}")]);
+    let commands: Vec<Vec<Vec<u8>>> = commands.map(|line| line.split(' ').map(Vec::from).collect()).collect();
+    cluster.connect(0).pipeline(&commands).expect("replies");
+    send(&cluster, &format!("SET bull:mail:id {}", JOBS - 1));
+    add_job(&cluster, "bull:mail", "old");
+    operator.succeeds(&cluster, "backup file", "3,003 values");
+    for (line, is_killed) in [
+        ("restore file", false),
+        ("restore file --skip-existing", false),
+        ("restore file --merge", true),
+        ("restore file", true),
+    ] {
+        send(&cluster, "FLUSHALL");
+        let mut restore = operator.command(&cluster, line).spawn().expect("the binary runs");
+        // The counter and the marker come first.
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while matches!(send(&cluster, "DBSIZE"), Reply::Integer(..3)) {
+            assert!(Instant::now() < deadline, "{line} restores nothing");
+        }
+        if is_killed {
+            restore.kill().expect("it is a child");
+        }
+        add_job(&cluster, "bull:mail", "new");
+        let output = restore.wait_with_output().expect("it ends");
+        if is_killed {
+            operator.succeeds(&cluster, line, "restored");
+        } else {
+            assert!(output.status.success(), "{line}: {output:?}");
+        }
+        assert_eq!(send(&cluster, "LLEN bull:mail:wait"), Reply::Integer(JOBS + 1), "{line}");
+        assert_eq!(text(&cluster, "LINDEX bull:mail:wait -1"), "1", "{line}");
+        assert_eq!(send(&cluster, "DBSIZE"), Reply::Integer(JOBS + 5), "{line}");
     }
 }
 
@@ -203,7 +254,8 @@ fn the_advice_for_a_queue_that_is_left_out_warns_of_flows() {
     operator.succeeds(&cluster, "backup file", "2 streams");
     send(&cluster, "FLUSHALL");
     add_job(&cluster, "bull:mail", "new");
-    operator.fails(&cluster, "restore file --merge", "flows, which do not work under a prefix");
+    operator.fails(&cluster, "restore file --merge", "the backup has flows");
+    operator.succeeds(&cluster, "restore file --into old:", "the backup has flows");
 }
 
 #[test]

@@ -33,7 +33,7 @@ def test_no_new_job_overwrites_a_restored_one(tmp_path: Path) -> None:
         wait_until(lambda: "the archive is complete" in output.read_text())
         terminal.run("redis-cli FLUSHALL")
         status, printed = terminal.attempt(f"{merge.strip()} --match 'bull:mail:[0-9]*'")
-        assert status == 1 and "without its counter" in printed, printed
+        assert status == 1 and "only a part of the BullMQ queue" in printed, printed
         add(10, 12)
         status, printed = terminal.attempt(merge)
         assert status == 1 and "the BullMQ queue bull:mail is left out" in printed, printed

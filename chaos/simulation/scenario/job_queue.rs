@@ -1,12 +1,13 @@
 //! Merges queues that have BullMQ's keys after they were deleted, while a producer adds jobs to them.
 //!
-//! No new job may get the id of a restored one, and the merge must report truly what has become of the old jobs.
+//! No new job may get the id of a restored one, and no job may be missing from its list. A queue is restored whole, or is
+//! reported as left out and gets no old job. Some merges are killed and repeated.
 
 use std::time::Duration;
 
-use rivermark_backup::{InMemoryBackup, QueueResult};
+use rivermark_backup::InMemoryBackup;
 use rivermark_tests::Reply;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::ScenarioResult;
 use super::client::{RETRY_PAUSE, retry};
@@ -15,7 +16,7 @@ use crate::operator::operator;
 
 const QUEUES: usize = 8;
 const OLD_JOBS: usize = 4;
-/// The producer of a queue begins within this time, which is about that of a merge.
+/// A producer begins, and a merge is killed, within this time, which is about that of a merge.
 const DELAY_MS_MAX: u64 = 300;
 
 pub(super) async fn merge_while_jobs_are_added(nodes: u64, cluster_id: u128) -> ScenarioResult {
@@ -34,25 +35,27 @@ pub(super) async fn merge_while_jobs_are_added(nodes: u64, cluster_id: u128) -> 
             Err(_) => sleep(RETRY_PAUSE).await,
         }
     };
+    let delay = || Duration::from_millis(rand::random_range(0..DELAY_MS_MAX));
     for (number, queue) in queues.iter().enumerate() {
         queue.delete().await;
-        // The first pattern selects only the data of jobs.
-        let pattern = format!("{}:{}", queue.name, if number == 0 { "[0-9]*" } else { "*" });
+        let pattern = queue.key("*");
+        let merge = || backup.merge_queues(operator(cluster_id, nodes), &pattern);
+        let may_be_killed = number % 2 == 0;
+        let merge_twice = async {
+            if may_be_killed && let Ok(merged) = timeout(delay(), merge()).await {
+                return merged;
+            }
+            merge().await
+        };
         let produce = async {
-            sleep(Duration::from_millis(rand::random_range(0..DELAY_MS_MAX))).await;
+            sleep(delay()).await;
             queue.add("new").await
         };
-        let (merged, added) =
-            tokio::join!(backup.merge_queues(operator(cluster_id, nodes), &pattern), produce);
-        added?;
-        let result = match merged {
-            Ok(results) => *results.first().ok_or_else(|| format!("a merge has not found {}", queue.name))?,
-            Err(error) if number == 0 && error.to_string().contains("without its counter") => {
-                QueueResult::LeftOut
-            }
-            Err(error) => return Err(format!("cannot merge {pattern}: {error:#}")),
-        };
-        queue.check(result).await?;
+        let (merged, added) = tokio::join!(merge_twice, produce);
+        let is_left_out = merged.map_err(|error| format!("cannot merge {pattern}: {error:#}"))?;
+        // A merge that was killed at its very end has restored the queue that the next one leaves out.
+        let is_restored = !is_left_out || (may_be_killed && queue.is_old(&queue.old_ids[0]).await);
+        queue.check(is_restored, &added?).await?;
         for _ in 0..OLD_JOBS {
             queue.add("new").await?;
         }
@@ -88,28 +91,32 @@ impl Queue {
         retry(1, &["HGET", &self.key(id), "data"]).await.text().as_deref() == Some("old")
     }
 
-    async fn check(&self, result: QueueResult) -> ScenarioResult {
+    async fn check(&self, is_restored: bool, new_id: &String) -> ScenarioResult {
         let waiting = retry(1, &["LRANGE", &self.key("wait"), "0", "-1"]).await;
         let waiting: Vec<String> = waiting.items().iter().filter_map(Reply::text).collect();
+        let mut expected = vec![new_id];
         for id in &self.old_ids {
-            let has_data = self.is_old(id).await;
-            let is_true = match result {
-                QueueResult::Whole => has_data && waiting.contains(id),
-                QueueResult::LeftOut => !has_data,
-                QueueResult::Incomplete => !waiting.contains(id),
-            };
-            if !is_true {
+            if self.is_old(id).await != is_restored {
                 return Err(format!(
-                    "a merge has reported {} as {result:?}, but the data of job {id} is back: {has_data}, and {waiting:?} wait",
-                    self.name
+                    "job {} contradicts the report, in which restored is {is_restored}",
+                    self.key(id)
                 ));
             }
+            if is_restored {
+                expected.push(id);
+            }
+        }
+        if !expected.iter().all(|id| waiting.contains(id)) {
+            return Err(format!(
+                "after a merge, {} has {waiting:?} instead of {expected:?}",
+                self.key("wait")
+            ));
         }
         Ok(())
     }
 
     async fn delete(&self) {
-        let keys = retry(1, &["KEYS", &self.key("*")]).await;
+        let keys = retry(1, &["KEYS", &format!("*{}", self.key("*"))]).await;
         for key in keys.items().iter().filter_map(Reply::text) {
             retry(1, &["DEL", &key]).await;
         }

@@ -302,13 +302,8 @@ impl Value {
     /// Whether the invariants hold; for [`crate::invariants`].
     pub fn is_valid(&self) -> bool {
         let mut rebuilt = Self { letters: self.letters.clone(), ..Self::empty(self.value_type()) };
-        let owned = |it: MemberRef<'_>| Member {
-            number: it.number,
-            name: it.name.to_text(),
-            value: it.value.to_text(),
-        };
         self.length() > 0
-            && rebuilt.extend(self.members_from(0).map(owned).collect())
+            && rebuilt.extend(self.members_from(0).map(MemberRef::to_member).collect())
             && (rebuilt.length(), rebuilt.memory_bytes()) == (self.length(), self.memory_bytes())
     }
 }

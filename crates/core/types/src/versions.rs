@@ -102,3 +102,5 @@ pub const SMALLER_VALUES: u32 = 11;
 pub const CHAINED_POSITIONS: u32 = 11;
 /// A source serves consistent points and their deltas, and a standby stages and commits them. No key expires on a standby.
 pub const POINTS: u32 = 11;
+/// A merge can add the members of a saved list or sorted set to a live one.
+pub const JOINED_VALUES: u32 = 11;

@@ -20,10 +20,12 @@ use crate::progress::Progress;
 use crate::reader::BackupFile;
 use crate::remote::RemoteCluster;
 use crate::restore::existing::Mode;
-use crate::restore::job_queues::{QueueNames, QueueResult};
+use crate::restore::job_queues::{QueueNames, QueueState};
 use crate::restore::loader::Loader;
-use crate::restore::merge::{merge, merge_in_passes, mode};
-use crate::restore::queue_checks::find_queues;
+use crate::restore::merge::{merge, mode};
+use crate::restore::passes::restore_in_passes;
+use crate::restore::queue_plan::plan_queues;
+use crate::restore::restored::Restored;
 use crate::restore::selection::Selection;
 use crate::restore::source::Source;
 use crate::writer::Writer;
@@ -113,15 +115,11 @@ impl InMemoryBackup {
         .await
     }
 
-    /// Merges the keys that match a pattern as `rivermark restore --merge` does. Returns the results of their BullMQ queues.
+    /// Merges the keys that match a pattern as `rivermark restore --merge` does. Returns whether it has left out a BullMQ queue.
     ///
     /// # Errors
     /// The errors of [`Self::restore`], and the refusal of the pattern.
-    pub async fn merge_queues(
-        &self,
-        operator: AdminClient,
-        pattern: &str,
-    ) -> anyhow::Result<Vec<QueueResult>> {
+    pub async fn merge_queues(&self, operator: AdminClient, pattern: &str) -> anyhow::Result<bool> {
         let (chain, _) = self.open()?;
         let remote = connect(operator).await?;
         let source = Source {
@@ -132,9 +130,13 @@ impl InMemoryBackup {
             bytes: 0,
             unfinished: "",
         };
-        let mut queues = find_queues(&remote, &source, QueueNames::default()).await?;
-        merge_in_passes(&remote, &source, &mut queues, MergeMode::Whole, |_, _| ()).await?;
-        Ok(queues.by_name.into_values().map(|queue| queue.result).collect())
+        let mut queues = plan_queues(&remote, &source, QueueNames::default()).await?;
+        let progress = Progress::new("merging", 0);
+        let merge_batch = async |batch: &[ListedStream], _: &mut Restored| {
+            merge(&remote, &chain, &source.targets(batch), MergeMode::Whole, &progress).await.map(drop)
+        };
+        restore_in_passes(&remote, &source, &mut queues, false, &progress, merge_batch).await?;
+        Ok(!queues.counters(QueueState::LeftOut).is_empty())
     }
 
     fn open(&self) -> anyhow::Result<(Chain, Vec<ListedStream>)> {

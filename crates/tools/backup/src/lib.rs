@@ -48,7 +48,6 @@ pub use arguments::{BackupArguments, ClusterArguments, RestoreArguments};
 pub use backup::backup;
 pub use in_memory::InMemoryBackup;
 pub use remote::ConnectFuture;
-pub use restore::job_queues::QueueResult;
 pub use restore::restore;
 pub use rivermark_standby::messages::PointRequest;
 pub use service::service;

@@ -2,16 +2,17 @@
 //!
 //! The files are checked before the cluster is touched. The cluster records which restores are unfinished, and each
 //! stream shows its own progress, so the same command resumes from any machine. `existing.rs` skips streams that
-//! already exist, and `merge.rs` merges into them.
+//! already exist, and `merge.rs` merges into them. `job_queues.rs` has the rules for queues that consist of many keys.
 
 pub(crate) mod existing;
 pub(crate) mod job_queues;
 pub(crate) mod loader;
 pub(crate) mod merge;
 mod merge_report;
+pub(crate) mod passes;
 mod policies;
-pub(crate) mod queue_checks;
-mod restored;
+pub(crate) mod queue_plan;
+pub(crate) mod restored;
 pub(crate) mod selection;
 pub(crate) mod source;
 
@@ -45,7 +46,8 @@ use crate::restore::existing::{Mode, first_existing};
 use crate::restore::job_queues::{JobQueues, QueueNames, may_be_counter};
 use crate::restore::loader::{Loader, find_progress};
 use crate::restore::merge_report::MergeReport;
-use crate::restore::queue_checks::{find_queues, report_queues};
+use crate::restore::passes::restore_in_passes;
+use crate::restore::queue_plan::{plan_queues, report_queues};
 use crate::restore::restored::Restored;
 use crate::restore::selection::{NO_RETENTION_ID, Selection};
 use crate::restore::source::Source;
@@ -141,7 +143,7 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
         bytes,
         unfinished,
     };
-    let mut queues = find_queues(&remote, &source, names.into_inner()).await?;
+    let mut queues = plan_queues(&remote, &source, names.into_inner()).await?;
     let selection_id = selection.id(latest.id());
     if arguments.merge {
         let id = selection_id ^ if arguments.dry_run { DRY_RUN_ID } else { MERGE_ID };
@@ -166,7 +168,7 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     restored.report(&metadata);
     report_skipped(&skipped, interrupted.is_some());
     report_end(latest, &restored, started);
-    report_queues(&queues, selection.skip_existing)?;
+    report_queues(&queues, &selection)?;
     ensure!(
         selection.skip_existing || skipped.count == 0,
         "only the missing streams were restored, because the others exist and may differ from the backup. Add \
@@ -193,28 +195,10 @@ async fn load(
     is_resumed: bool,
 ) -> anyhow::Result<(Restored, SomeNames)> {
     let progress = Progress::new("restoring", source.bytes);
-    let mut restored = Restored::default();
     let mut skipped = SomeNames::up_to(SKIPPED_NAMES_MAX);
     let mut has_modified = false;
-    let batches = queues.passes().iter().flat_map(|pass| source.batches().map(move |batch| (*pass, batch)));
-    for (pass, batch) in batches {
-        let mut batch = batch?;
-        batch.retain(|listed| queues.pass_of(listed) == Some(pass));
-        if mode == Mode::SkipExisting {
-            // A merge skips a live value too, and also tells whether it differs.
-            let of_queues: Vec<_> = batch.extract_if(.., |it| it.is_value() && queues.contains(it)).collect();
-            let targets = source.targets(&of_queues);
-            let results = merge::merge(remote, source.chain, &targets, MergeMode::Whole, &progress).await?;
-            for (target, result) in targets.iter().zip(results) {
-                queues.add_result(target.listed, &result);
-                if result == MergeResult::Created {
-                    restored.add(target, source.policies);
-                } else {
-                    skipped.add(|| stream_name(&target.key));
-                }
-            }
-        }
-        let mut targets = source.targets(&batch);
+    let load_batch = async |batch: &[ListedStream], restored: &mut Restored| {
+        let mut targets = source.targets(batch);
         let mut loader = Loader::new(remote, source.chain, mode);
         match mode {
             Mode::SkipExisting => loader.skip_existing(&mut targets).await?,
@@ -226,9 +210,6 @@ async fn load(
         loader.load(&targets, &progress).await?;
         for target in targets.iter().filter(|target| !loader.skipped.contains(&target.key)) {
             restored.add(target, source.policies);
-            if loader.modified.contains(&target.key) {
-                queues.add_differing(target.listed);
-            }
         }
         for key in &loader.skipped {
             skipped.add(|| stream_name(key));
@@ -238,15 +219,13 @@ async fn load(
             say_err!("changed by a client during the restore: {}", stream_name(key));
             has_modified = true;
         }
-    }
-    drop(progress);
-    if has_modified {
-        // The error below names the cause.
-        drop(report_queues(queues, false));
-        bail!(
-            "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
-        );
-    }
+        Ok(())
+    };
+    let restored = restore_in_passes(remote, source, queues, false, &progress, load_batch).await?;
+    ensure!(
+        !has_modified,
+        "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
+    );
     Ok((restored, skipped))
 }
 
@@ -263,25 +242,37 @@ async fn run_merge(
     // A cluster that cannot merge must not be left with an unfinished restore.
     remote.prepare_merges(&[]).await?;
     remote.propose(&Command::BeginRestore(id)).await?;
-    let mut restored = Restored::default();
+    let progress = Progress::new("merging", source.bytes);
     let mut existing = MergeReport::default();
-    let count = |target: &Target<'_>, result: &MergeResult| match result {
-        MergeResult::Created => restored.add(target, source.policies),
-        _ => existing.add(target, result, source.policies),
+    let merge_batch = async |batch: &[ListedStream], restored: &mut Restored| {
+        let targets = source.targets(batch);
+        let results = merge::merge(remote, source.chain, &targets, mode, &progress).await?;
+        for (target, result) in targets.iter().zip(results) {
+            if result == MergeResult::Created {
+                restored.add(target, source.policies);
+            } else {
+                existing.add(target, &result, source.policies);
+            }
+        }
+        Ok(())
     };
-    merge::merge_in_passes(remote, source, &mut queues, mode, count).await.context(source.unfinished)?;
+    let is_dry_run = mode == MergeMode::DryRun;
+    let restored = restore_in_passes(remote, source, &mut queues, is_dry_run, &progress, merge_batch)
+        .await
+        .context(source.unfinished)?;
+    drop(progress);
     remote.propose(&Command::EndRestore(id)).await.context(source.unfinished)?;
-    if mode == MergeMode::DryRun {
+    if is_dry_run {
         say!("dry run: nothing was changed");
         say!("would restore {}", restored.alive);
     } else {
         restored.report("no users or settings");
     }
     let merged = existing.report(mode);
-    if mode != MergeMode::DryRun {
+    if !is_dry_run {
         report_end(source.chain.latest(), &restored, started);
     }
-    merged.and(report_queues(&queues, false))
+    merged.and(report_queues(&queues, source.selection))
 }
 
 fn report_end(latest: &BackupFile, restored: &Restored, started: Instant) {

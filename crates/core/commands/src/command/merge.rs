@@ -28,6 +28,8 @@ pub enum MergeMode {
     Whole,
     /// The result is that of `Whole`, but the live key stays as it is.
     DryRun,
+    /// As `Whole`, but a live list or sorted set also gets the saved members that it lacks. A list gets them at its right end.
+    Join,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +47,7 @@ pub enum MergeResult {
 /// What the live stream has got.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Merged {
+    /// Or the members that a value has got.
     pub entries: u64,
     pub delayed: u64,
     pub groups: u64,
@@ -68,7 +71,11 @@ pub struct RestoredGroup {
 
 impl Merge {
     pub fn version(&self) -> u32 {
-        if self.mode == MergeMode::KeepGroups { versions::ACCOUNTS } else { versions::MERGED_GROUPS }
+        match self.mode {
+            MergeMode::KeepGroups => versions::ACCOUNTS,
+            MergeMode::Whole | MergeMode::DryRun => versions::MERGED_GROUPS,
+            MergeMode::Join => versions::JOINED_VALUES,
+        }
     }
 }
 
@@ -111,7 +118,7 @@ wire_struct! {
 }
 
 wire_enum! {
-    MergeMode { 0 => KeepGroups, 1 => Whole, 2 => DryRun }
+    MergeMode { 0 => KeepGroups, 1 => Whole, 2 => DryRun, 3 => Join }
     MergeResult { 0 => Created, 1 => Merged(merged), 2 => Refused(refusal), 3 => Kept { is_equal } }
     MergeRefusal { 0 => Incomplete, 1 => Changed, 2 => Diverged, 3 => Retention, 4 => Suspended, 5 => WrongType }
 }

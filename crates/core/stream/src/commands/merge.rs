@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::{Merge, MergeMode, MergeRefusal, MergeResult, Merged};
+use rivermark_commands::value::ValueType;
 use rivermark_commands::{BlobResult, Blobs, Fields, Outcome};
 use rivermark_types::limits::PLAUSIBLE_TIMES_MS;
 use rivermark_types::{EntryId, UnixMillis};
@@ -20,6 +21,7 @@ use crate::stream::entries::Finder;
 use crate::stream::group::Group;
 use crate::stream::progress::Progress;
 use crate::value::Value;
+use crate::value::member::{Member, MemberRef, Text};
 
 pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcome> {
     let result = match (change.keyspace.value(&merge.from).cloned(), change.keyspace.value(&merge.to)) {
@@ -35,7 +37,7 @@ pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcom
     Ok(Outcome::Bytes(encoded.into()))
 }
 
-/// A live value is newer than the backup, and the two cannot be joined. It only gets the waiting dead letters that it lacks.
+/// A live value is newer than the backup. It gets the waiting dead letters that it lacks, and members only with [`MergeMode::Join`].
 fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> MergeResult {
     if record_count_of(&saved) != merge.records {
         return MergeResult::Refused(MergeRefusal::Incomplete);
@@ -50,7 +52,15 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
             {
                 change.keyspace.change_value(&merge.to, |value| (value.keep_dead_letter(letter), false));
             }
-            MergeResult::Kept { is_equal }
+            let has_ids = matches!(saved.value_type(), ValueType::List | ValueType::SortedSet);
+            if merge.mode == MergeMode::Join && has_ids {
+                MergeResult::Merged(Merged {
+                    entries: join_value(change, merge, &saved),
+                    ..Merged::default()
+                })
+            } else {
+                MergeResult::Kept { is_equal }
+            }
         }
         Some(_) => MergeResult::Refused(MergeRefusal::WrongType),
         None if merge.mode == MergeMode::DryRun => MergeResult::Created,
@@ -60,6 +70,19 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
             MergeResult::Created
         }
     }
+}
+
+/// Returns how many members the live value has got.
+fn join_value(change: &mut Change<'_>, merge: &Merge, saved: &Value) -> u64 {
+    let live = change.keyspace.value(&merge.to).expect("the caller has found it");
+    let names: BTreeSet<Text> = live.members_from(0).map(|member| member.name.to_text()).collect();
+    let missing = saved.members_from(0).map(MemberRef::to_member);
+    let missing: Vec<Member> = missing.filter(|member| !names.contains(&member.name)).collect();
+    let count = missing.len() as u64;
+    if count > 0 {
+        change.keyspace.change_value(&merge.to, |value| (value.extend(missing), true));
+    }
+    count
 }
 
 fn merge_stream(change: &mut Change<'_>, merge: &Merge) -> BlobResult<MergeResult> {

@@ -81,6 +81,10 @@ impl<'a> MemberRef<'a> {
         Self { number: 0, name, value: Item::EMPTY }
     }
 
+    pub fn to_member(self) -> Member {
+        Member { number: self.number, name: self.name.to_text(), value: self.value.to_text() }
+    }
+
     pub fn text_bytes(&self) -> usize {
         self.name.len() + self.value.len()
     }

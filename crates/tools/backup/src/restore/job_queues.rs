@@ -1,17 +1,17 @@
 //! Keeps a restore from losing the jobs of a queue that is made of many keys.
 //!
 //! Clients may go on during a restore, so the keys are restored in [`Pass`]es. BullMQ needs more. It names each job after a counter,
-//! which a flush resets, and no restore replaces a live value, so later jobs would overwrite the restored ones. One rule prevents that,
-//! in every mode and for every selection: **a queue gets keys of the backup only while the cluster has the backup's counter.**
+//! which a flush resets, so the ids of new jobs may be those of the backup's. **A BullMQ queue is therefore restored whole or not at
+//! all**, in every kind of restore:
 //!
-//! The queues are therefore found among all keys of the backup, and not only among the selected ones. `queue_checks.rs` compares
-//! their counters before anything is restored.
+//! 1. A queue is left out if its counter or one of its jobs differs in the cluster (`queue_plan.rs`).
+//! 2. Restoring the counter claims the queue. From then on, new jobs have other ids than the old ones.
+//! 3. So the old ids can join whatever lists clients have created meanwhile (`passes.rs`).
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 
-use rivermark_commands::command::MergeResult;
 use rivermark_commands::value::ValueType;
 use rivermark_types::StreamKey;
 
@@ -28,8 +28,6 @@ const WITHOUT_JOBS: [&[u8]; 3] = [META, b":marker", b":stalled"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pass {
-    /// Once the counter of a queue is back, new jobs get higher ids than the backup's.
-    Counters,
     /// A worker that takes the id of a job must find the job's data.
     Data,
     Lists,
@@ -37,21 +35,24 @@ pub(crate) enum Pass {
     Sets,
 }
 
-/// What has become of one queue.
+impl Pass {
+    pub const ALL: [Self; 3] = [Self::Data, Self::Lists, Self::Sets];
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum QueueResult {
-    Whole,
-    /// Its live counter differs.
+pub(crate) enum QueueState {
+    /// The cluster has no counter.
+    Missing,
+    /// The cluster has the queue, and no key has been found to differ.
+    Equal,
+    /// This restore, or the run that it resumes, has made sure that the cluster has the backup's counter.
+    Claimed,
     LeftOut,
-    /// A live key was kept instead of one that held jobs.
-    Incomplete,
 }
 
 pub(crate) struct JobQueue {
-    pub counter: ListedStream,
-    /// Whether the cluster had a counter before the restore.
-    pub existed: bool,
-    pub result: QueueResult,
+    counter: ListedStream,
+    pub state: QueueState,
 }
 
 /// The names that may be those of queues. Each of BullMQ's names is common in other programs too, so only their hashes are kept.
@@ -104,6 +105,8 @@ pub(crate) struct JobQueues {
     pub by_name: BTreeMap<StreamKey, JobQueue>,
     /// The jobs of a flow name each other by their whole keys, in any queue.
     pub has_flows: bool,
+    /// Keys with ids that the cluster has already. A join would put back the ids that workers take during the restore.
+    equal: HashSet<StreamKey>,
 }
 
 impl JobQueues {
@@ -117,7 +120,7 @@ impl JobQueues {
             names.add(&listed?);
         }
         names.with_events.retain(|queue| names.with_meta.contains(queue));
-        let mut queues = Self { by_name: BTreeMap::new(), has_flows: names.has_flows };
+        let mut queues = Self { has_flows: names.has_flows, ..Self::default() };
         if names.with_events.is_empty() {
             return Ok(queues);
         }
@@ -128,14 +131,13 @@ impl JobQueues {
                 && names.contains(&queue)
             {
                 let counter = ListedStream { key: listed.key.detached(), ..listed };
-                let found = JobQueue { counter, existed: false, result: QueueResult::Whole };
-                queues.by_name.insert(queue.detached(), found);
+                queues.by_name.insert(queue.detached(), JobQueue { counter, state: QueueState::Missing });
             }
         }
         let mut selected = HashSet::new();
         for listed in catalog() {
             let listed = listed?;
-            if let Some((queue, Role::Counter | Role::Jobs)) = queues.role_of(&listed)
+            if let Some((queue, Role::Counter | Role::Ids | Role::Data)) = queues.role_of(&listed)
                 && is_selected(&listed.key)
             {
                 selected.insert(queue.detached());
@@ -145,45 +147,63 @@ impl JobQueues {
         Ok(queues)
     }
 
-    pub fn passes(&self) -> &'static [Pass] {
-        if self.by_name.is_empty() {
-            &[Pass::Data, Pass::Lists, Pass::Sets]
-        } else {
-            &[Pass::Counters, Pass::Data, Pass::Lists, Pass::Sets]
+    pub fn counters(&self, state: QueueState) -> Vec<ListedStream> {
+        self.by_name
+            .values()
+            .filter(|queue| queue.state == state)
+            .map(|queue| queue.counter.clone())
+            .collect()
+    }
+
+    pub fn must_be_compared(&self, listed: &ListedStream) -> bool {
+        matches!(self.role_of(listed), Some((queue, Role::Ids | Role::Data)) if self.by_name[&queue].state == QueueState::Equal)
+    }
+
+    pub fn add_equal(&mut self, listed: &ListedStream) {
+        if self.has_ids(listed) {
+            self.equal.insert(listed.key.detached());
         }
     }
 
-    /// `None` if the key is left out.
+    pub fn leave_out(&mut self, listed: &ListedStream) {
+        self.set_state(listed, QueueState::LeftOut);
+    }
+
+    pub fn claim(&mut self, counter: &ListedStream) {
+        self.set_state(counter, QueueState::Claimed);
+    }
+
+    fn set_state(&mut self, listed: &ListedStream, state: QueueState) {
+        let (queue, _) = self.role_of(listed).expect("the key belongs to a queue");
+        self.by_name.get_mut(&queue).expect("it was just found").state = state;
+    }
+
+    /// `None` if no pass restores the key.
     pub fn pass_of(&self, listed: &ListedStream) -> Option<Pass> {
-        match self.role_of(listed) {
-            Some((queue, _)) if self.by_name[&queue].result == QueueResult::LeftOut => None,
-            Some((_, Role::Counter)) => Some(Pass::Counters),
-            _ => Some(match listed.outline.value_type {
-                None | Some(ValueType::String | ValueType::Hash) => Pass::Data,
-                Some(ValueType::List) => Pass::Lists,
-                Some(ValueType::Set | ValueType::SortedSet) => Pass::Sets,
-            }),
+        if let Some((queue, role)) = self.role_of(listed) {
+            let is_claimed = self.by_name[&queue].state == QueueState::Claimed;
+            if !is_claimed || role == Role::Counter || self.equal.contains(&listed.key) {
+                return None;
+            }
+            // A child of a flow must find its parent when it finishes.
+            if role == Role::Data || listed.key.name().ends_with(PARENTS) {
+                return Some(Pass::Data);
+            }
         }
+        Some(match listed.outline.value_type {
+            None | Some(ValueType::String | ValueType::Hash) => Pass::Data,
+            Some(ValueType::List) => Pass::Lists,
+            Some(ValueType::Set | ValueType::SortedSet) => Pass::Sets,
+        })
     }
 
-    pub fn contains(&self, listed: &ListedStream) -> bool {
-        self.role_of(listed).is_some()
+    /// Whether clients of a queue may create the key for new jobs too.
+    pub fn is_shared(&self, listed: &ListedStream) -> bool {
+        matches!(self.role_of(listed), Some((_, Role::Ids | Role::Other)))
     }
 
-    pub fn add_result(&mut self, listed: &ListedStream, result: &MergeResult) {
-        if matches!(result, MergeResult::Kept { is_equal: false } | MergeResult::Refused(_)) {
-            self.add_differing(listed);
-        }
-    }
-
-    /// Notes that the cluster has kept a key that differs from the backup's.
-    pub fn add_differing(&mut self, listed: &ListedStream) {
-        let (queue, result) = match self.role_of(listed) {
-            Some((queue, Role::Counter)) => (queue, QueueResult::LeftOut),
-            Some((queue, Role::Jobs)) => (queue, QueueResult::Incomplete),
-            Some((_, Role::Other)) | None => return,
-        };
-        self.by_name.get_mut(&queue).expect("it has the key").result = result;
+    pub fn has_ids(&self, listed: &ListedStream) -> bool {
+        matches!(self.role_of(listed), Some((_, Role::Ids)))
     }
 
     /// The name of the key's queue, and what the key is to it.
@@ -200,17 +220,20 @@ impl JobQueues {
             _ if last_part == COUNTER => Role::Counter,
             None | Some(ValueType::String) => Role::Other,
             Some(_) if WITHOUT_JOBS.contains(&last_part) => Role::Other,
-            Some(_) => Role::Jobs,
+            Some(ValueType::List | ValueType::SortedSet) => Role::Ids,
+            Some(ValueType::Hash | ValueType::Set) => Role::Data,
         };
         Some((queue, role))
     }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Counter,
-    /// It holds the data or the ids of jobs.
-    Jobs,
+    /// It has the ids of the jobs that are in one state.
+    Ids,
+    /// It belongs to one job.
+    Data,
     Other,
 }
 
@@ -225,13 +248,10 @@ fn shortened(key: &StreamKey, length: usize) -> StreamKey {
 
 #[cfg(test)]
 mod tests {
-    use rivermark_commands::command::MergeRefusal;
     use rivermark_stream::backup::Outline;
     use rivermark_types::DatabaseIndex;
 
     use super::*;
-
-    const DIFFERS: MergeResult = MergeResult::Kept { is_equal: false };
 
     fn listed(database: u8, name: &'static str, value_type: Option<ValueType>) -> ListedStream {
         let key = StreamKey::new(DatabaseIndex::new(database).unwrap(), name.into());
@@ -262,7 +282,9 @@ mod tests {
     }
 
     fn queues() -> JobQueues {
-        selecting(|_| true)
+        let mut queues = selecting(|_| true);
+        queues.claim(&value("bull:mail:id", ValueType::String));
+        queues
     }
 
     #[test]
@@ -292,52 +314,56 @@ mod tests {
     }
 
     #[test]
-    fn counters_come_first_and_the_data_of_jobs_before_their_ids() {
+    fn the_data_of_jobs_comes_before_their_ids() {
         for (name, value_type, pass) in [
-            ("bull:mail:id", ValueType::String, Pass::Counters),
-            ("orders:id", ValueType::String, Pass::Data),
-            ("rq:job:7", ValueType::Hash, Pass::Data),
-            ("rq:queue:default", ValueType::List, Pass::Lists),
-            ("bull:mail:delayed", ValueType::SortedSet, Pass::Sets),
+            ("bull:mail:id", ValueType::String, None),
+            ("orders:id", ValueType::String, Some(Pass::Data)),
+            ("rq:job:7", ValueType::Hash, Some(Pass::Data)),
+            ("bull:mail:7:dependencies", ValueType::Set, Some(Pass::Data)),
+            ("bull:mail:waiting-children", ValueType::SortedSet, Some(Pass::Data)),
+            ("rq:queue:default", ValueType::List, Some(Pass::Lists)),
+            ("bull:mail:delayed", ValueType::SortedSet, Some(Pass::Sets)),
         ] {
-            assert_eq!(queues().pass_of(&value(name, value_type)), Some(pass), "{name}");
+            assert_eq!(queues().pass_of(&value(name, value_type)), pass, "{name}");
         }
     }
 
     #[test]
-    fn a_counter_that_is_not_the_backups_leaves_out_only_its_queue() {
-        for result in [DIFFERS, MergeResult::Refused(MergeRefusal::WrongType)] {
-            let mut queues = queues();
-            queues.add_result(&value("bull:mail:id", ValueType::String), &result);
-            for (database, name, is_left_out) in [
-                (0, "bull:mail:7", true),
-                (0, "bull:mail:7:logs", true),
-                (0, "bull:mail", false),
-                (0, "bull:mailer:7", false),
-                (0, "old:bull:mail:7", false),
-                (1, "bull:mail:7", false),
-            ] {
-                let pass = queues.pass_of(&listed(database, name, Some(ValueType::Hash)));
-                assert_eq!(pass.is_none(), is_left_out, "{result:?} {database} {name}");
-            }
+    fn a_key_that_differs_leaves_out_only_its_queue() {
+        let mut queues = queues();
+        queues.leave_out(&value("bull:mail:7", ValueType::Hash));
+        for (database, name, is_left_out) in [
+            (0, "bull:mail:7", true),
+            (0, "bull:mail:7:logs", true),
+            (0, "bull:mail", false),
+            (0, "bull:mailer:7", false),
+            (0, "old:bull:mail:7", false),
+            (1, "bull:mail:7", false),
+        ] {
+            let pass = queues.pass_of(&listed(database, name, Some(ValueType::Hash)));
+            assert_eq!(pass.is_none(), is_left_out, "{database} {name}");
         }
     }
 
     #[test]
-    fn a_queue_is_incomplete_if_a_key_with_jobs_differs() {
-        for (name, value_type, expected) in [
-            ("bull:mail:wait", ValueType::List, QueueResult::Incomplete),
-            ("bull:mail:delayed", ValueType::SortedSet, QueueResult::Incomplete),
-            ("bull:mail:7", ValueType::Hash, QueueResult::Incomplete),
-            ("bull:mail:meta", ValueType::Hash, QueueResult::Whole),
-            ("bull:mail:marker", ValueType::SortedSet, QueueResult::Whole),
-            ("bull:mail:stalled-check", ValueType::String, QueueResult::Whole),
-            ("celery", ValueType::List, QueueResult::Whole),
+    fn only_keys_with_jobs_are_compared_and_equal_ids_are_not_joined() {
+        for (name, value_type, is_compared, is_restored) in [
+            ("bull:mail:wait", ValueType::List, true, false),
+            ("bull:mail:delayed", ValueType::SortedSet, true, false),
+            ("bull:mail:7", ValueType::Hash, true, true),
+            ("bull:mail:meta", ValueType::Hash, false, true),
+            ("bull:mail:marker", ValueType::SortedSet, false, true),
+            ("bull:mail:stalled-check", ValueType::String, false, true),
+            ("celery", ValueType::List, false, true),
         ] {
+            let counter = value("bull:mail:id", ValueType::String);
+            let key = value(name, value_type);
             let mut queues = queues();
-            queues.add_result(&value(name, value_type), &DIFFERS);
-            let results = queues.by_name.into_values().map(|queue| queue.result);
-            assert_eq!(Vec::from_iter(results), [expected], "{name}");
+            queues.set_state(&counter, QueueState::Equal);
+            assert_eq!(queues.must_be_compared(&key), is_compared, "{name}");
+            queues.add_equal(&key);
+            queues.claim(&counter);
+            assert_eq!(queues.pass_of(&key).is_some(), is_restored, "{name}");
         }
     }
 }

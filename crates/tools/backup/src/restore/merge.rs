@@ -12,8 +12,6 @@ use crate::chain::Chain;
 use crate::loads::{LOAD_BYTES_TARGET, Target, split_into_calls};
 use crate::progress::Progress;
 use crate::remote::RemoteCluster;
-use crate::restore::job_queues::JobQueues;
-use crate::restore::source::Source;
 
 /// A stream is loaded again if its temporary key was deleted, or the response to its merge was lost.
 const ATTEMPTS_MAX: usize = 3;
@@ -35,7 +33,12 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
 });
 
 fn temporary_key(key: &StreamKey) -> StreamKey {
-    let prefix = format!("{{{}}}merging:", TAGS[usize::from(key.slot().get())]);
+    key_in_slot(key, "merging")
+}
+
+/// A key of the restore's own, in the slot of `key`.
+pub(super) fn key_in_slot(key: &StreamKey, purpose: &str) -> StreamKey {
+    let prefix = format!("{{{}}}{purpose}:", TAGS[usize::from(key.slot().get())]);
     StreamKey::new(key.database(), [prefix.as_bytes(), key.name()].concat().into())
 }
 
@@ -43,26 +46,11 @@ pub(crate) fn mode(is_dry_run: bool) -> MergeMode {
     if is_dry_run { MergeMode::DryRun } else { MergeMode::Whole }
 }
 
-/// Merges the selected keys, and passes the result of each to `visit`.
-pub(crate) async fn merge_in_passes(
-    remote: &RemoteCluster,
-    source: &Source<'_>,
-    queues: &mut JobQueues,
-    mode: MergeMode,
-    mut visit: impl FnMut(&Target<'_>, &MergeResult),
-) -> anyhow::Result<()> {
-    let progress = Progress::new("merging", source.bytes);
-    for pass in queues.passes() {
-        for batch in source.batches() {
-            let mut batch = batch?;
-            batch.retain(|listed| queues.pass_of(listed) == Some(*pass));
-            let targets = source.targets(&batch);
-            let results = merge(remote, source.chain, &targets, mode, &progress).await?;
-            for (target, result) in targets.iter().zip(results) {
-                queues.add_result(target.listed, &result);
-                visit(target, &result);
-            }
-        }
+/// Deletes keys that a restore has made for its own use.
+pub(super) async fn delete(remote: &RemoteCluster, targets: &[Target<'_>]) -> anyhow::Result<()> {
+    let merges = targets.iter().map(|it| Merge { from: it.key.clone(), ..unloaded(it, MergeMode::Whole) });
+    for call in split_into_calls(merges, |merge| merge.from.name().len()) {
+        remote.prepare_merges(&call).await?;
     }
     Ok(())
 }

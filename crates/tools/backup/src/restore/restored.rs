@@ -9,10 +9,10 @@ use crate::report::{Totals, counted};
 use crate::restore::policies::PolicyReport;
 
 #[derive(Default)]
-pub(super) struct Restored {
+pub(crate) struct Restored {
     pub alive: Totals,
     expired: Totals,
-    pub policies: PolicyReport,
+    pub(super) policies: PolicyReport,
 }
 
 impl Restored {

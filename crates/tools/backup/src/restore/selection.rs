@@ -58,6 +58,13 @@ impl Selection {
         self.prefix.as_ref().is_some_and(|prefix| !prefix.is_empty())
     }
 
+    /// Whether the patterns match every key that a queue of this name can have.
+    pub fn has_whole_queue(&self, queue: &StreamKey) -> bool {
+        let beginning = [&queue.name()[..], b":"].concat();
+        let matches_all = |pattern: &Bytes| pattern.ends_with(b"*") && glob_matches(pattern, &beginning);
+        self.patterns.is_empty() || self.patterns.iter().any(matches_all)
+    }
+
     fn has_all_keys(&self) -> bool {
         self.patterns.is_empty() && self.databases == Databases::ALL
     }

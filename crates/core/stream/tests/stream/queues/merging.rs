@@ -28,7 +28,7 @@ fn back_up(shards: &Shards) -> (Load, Merge) {
         record.write(&mut records, &mut Vec::new()).expect("nothing is cold");
     }
     let load = Load {
-        value_type: None,
+        value_type: image.outline().value_type,
         key: from.clone(),
         counters,
         position: 0,
@@ -63,6 +63,32 @@ fn merged(shards: &mut Shards, backup: &(Load, Merge)) -> Merged {
     match merge(shards, backup) {
         MergeResult::Merged(merged) => merged,
         other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_join_adds_the_members_that_a_list_or_a_sorted_set_lacks_once() {
+    for (saved, live, read, expected, added) in [
+        ("RPUSH j 3 2 1", "RPUSH j 5 4 2", "LRANGE j 0 -1", "RPUSH j 5 4 2 3 1", 2),
+        ("ZADD j 1 a 2 b", "ZADD j 9 b 3 c", "ZRANGE j 0 -1 WITHSCORES", "ZADD j 1 a 3 c 9 b", 1),
+    ] {
+        let mut shards = Shards::new();
+        shards.run(expected);
+        let expected = shards.run(read);
+        shards.run("DEL j");
+        shards.run(saved);
+        let (load, whole) = back_up(&shards);
+        shards.run("DEL j");
+        shards.run(live);
+        shards.run("PEXPIRE j 5000");
+        let kept = merge(&mut shards, &(load.clone(), whole.clone()));
+        assert_eq!(kept, MergeResult::Kept { is_equal: false });
+        let backup = (load, Merge { mode: MergeMode::Join, ..whole });
+        for entries in [added, 0] {
+            assert_eq!(merged(&mut shards, &backup), Merged { entries, ..Merged::default() });
+            assert_eq!(shards.run(read), expected);
+        }
+        assert!(shards.integer("PTTL j") > 0);
     }
 }
 

@@ -1,0 +1,149 @@
+//! Decides before a restore which BullMQ queues it can restore whole, and says afterwards what to do about the others.
+
+use anyhow::ensure;
+use rivermark_commands::command::{MergeMode, MergeResult};
+use rivermark_output::{printable, say_err};
+use rivermark_types::StreamKey;
+
+use crate::listing::ListedStream;
+use crate::loads::Target;
+use crate::progress::Progress;
+use crate::remote::RemoteCluster;
+use crate::report::{counted, stream_name};
+use crate::restore::existing::which_exist;
+use crate::restore::job_queues::{JobQueues, QueueNames, QueueState};
+use crate::restore::merge::{key_in_slot, merge};
+use crate::restore::selection::Selection;
+use crate::restore::source::Source;
+
+/// Finds the selected queues, and leaves out those that differ in the cluster. It changes no key.
+///
+/// # Errors
+/// Also if only a part of a queue is selected.
+pub(crate) async fn plan_queues(
+    remote: &RemoteCluster,
+    source: &Source<'_>,
+    names: QueueNames,
+) -> anyhow::Result<JobQueues> {
+    let selection = source.selection;
+    let mut queues = JobQueues::find(|| source.catalog.streams(), names, |key| selection.contains(key))?;
+    if let Some(queue) = queues.by_name.keys().find(|queue| !selection.has_whole_queue(queue)) {
+        // Under a prefix, no worker or producer uses the parts.
+        ensure!(
+            selection.renames(),
+            "nothing was restored, because --match selects only a part of the BullMQ queue {}, which would lose jobs. Select all of it \
+             with {}. To look at single keys, add --into PREFIX",
+            stream_name(queue),
+            options_for(queue)
+        );
+        queues.by_name.retain(|queue, _| selection.has_whole_queue(queue));
+    }
+    let counters = queues.counters(QueueState::Missing);
+    let is_resumed = which_exist(remote, &markers(source, &counters)).await?;
+    let exists = which_exist(remote, &source.targets(&counters)).await?;
+    for ((queue, is_resumed), exists) in queues.by_name.values_mut().zip(is_resumed).zip(exists) {
+        if exists {
+            queue.state = if is_resumed { QueueState::Claimed } else { QueueState::Equal };
+        }
+    }
+    // The counters usually settle it, which saves loading the jobs.
+    let counters = queues.counters(QueueState::Equal);
+    compare(remote, source, &mut queues, &counters).await?;
+    if !queues.counters(QueueState::Equal).is_empty() {
+        for batch in source.batches() {
+            let mut batch = batch?;
+            batch.retain(|listed| queues.must_be_compared(listed));
+            compare(remote, source, &mut queues, &batch).await?;
+        }
+    }
+    Ok(queues)
+}
+
+async fn compare(
+    remote: &RemoteCluster,
+    source: &Source<'_>,
+    queues: &mut JobQueues,
+    keys: &[ListedStream],
+) -> anyhow::Result<()> {
+    let progress = Progress::new("comparing", 0);
+    let results = merge(remote, source.chain, &source.targets(keys), MergeMode::DryRun, &progress).await?;
+    for (listed, result) in keys.iter().zip(results) {
+        match result {
+            MergeResult::Created => {}
+            MergeResult::Kept { is_equal: true } => queues.add_equal(listed),
+            _ => queues.leave_out(listed),
+        }
+    }
+    Ok(())
+}
+
+/// For each counter, the key that exists while a restore of this backup has claimed its queue. A flush ends the claim, as it must.
+pub(super) fn markers<'a>(source: &Source<'_>, counters: &'a [ListedStream]) -> Vec<Target<'a>> {
+    let purpose = format!("restoring:{:016x}", source.chain.latest().id());
+    let mut targets = source.targets(counters);
+    for target in &mut targets {
+        target.key = key_in_slot(&target.key, &purpose);
+    }
+    targets
+}
+
+/// # Errors
+/// A queue was left out, unless `--skip-existing` allows that.
+pub(super) fn report_queues(queues: &JobQueues, selection: &Selection) -> anyhow::Result<()> {
+    let prefix = selection.prefix.as_deref().unwrap_or_default();
+    let mut left_out = 0;
+    for (queue, _) in queues.by_name.iter().filter(|(_, queue)| queue.state == QueueState::LeftOut) {
+        let live = [prefix, queue.name()].concat();
+        let bull_prefix = &live[..live.iter().rposition(|byte| *byte == b':').unwrap_or(0)];
+        say_err!(
+            "the BullMQ queue {} is left out, because the cluster has it with other jobs or states. If the backup has jobs that it lacks, \
+             restore them with {} --into 'old:{}', and run a worker whose option prefix is old:{}",
+            stream_name(&StreamKey::new(queue.database(), live.clone().into())),
+            options_for(queue),
+            printable(prefix),
+            printable(bull_prefix)
+        );
+        left_out += 1;
+    }
+    if queues.has_flows && (left_out > 0 || (selection.renames() && !queues.by_name.is_empty())) {
+        say_err!(
+            "the backup has flows, which finish only if all their queues are restored under their own names: use a temporary cluster for them"
+        );
+    }
+    ensure!(
+        left_out == 0 || selection.skip_existing,
+        "{} left out",
+        counted(left_out, "queue is", "queues are")
+    );
+    Ok(())
+}
+
+/// The options that select exactly this queue.
+fn options_for(queue: &StreamKey) -> String {
+    let mut pattern = String::new();
+    for character in printable(queue.name()).chars() {
+        match character {
+            '*' | '?' | '[' => pattern.extend(['[', character, ']']),
+            '\'' => pattern.push('?'),
+            _ => pattern.push(character),
+        }
+    }
+    format!("--db {} --match '{pattern}:*'", queue.database().get())
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_types::DatabaseIndex;
+    use rivermark_types::glob::glob_matches;
+
+    use super::*;
+
+    #[test]
+    fn the_advice_selects_a_queue_whose_name_looks_like_a_pattern() {
+        let queue = StreamKey::new(DatabaseIndex::new(2).unwrap(), "bull:mail[eu]*".into());
+        let options = options_for(&queue);
+        let pattern = options.strip_prefix("--db 2 --match '").and_then(|it| it.strip_suffix('\'')).unwrap();
+        assert!(glob_matches(pattern.as_bytes(), b"bull:mail[eu]*:7"), "{pattern}");
+        assert!(!glob_matches(pattern.as_bytes(), b"bull:maile:7"), "{pattern}");
+    }
+}
