@@ -1,6 +1,6 @@
 //! Values in backups.
 
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use rivermark_tests::cluster::binary;
@@ -202,31 +202,58 @@ fn no_restore_puts_jobs_where_new_ones_would_overwrite_them() {
     }
 }
 
-#[test]
-fn old_jobs_join_those_that_are_added_during_a_restore_or_before_it_resumes() {
-    const JOBS: i64 = 3000;
-    let cluster = Cluster::start(1, 1);
-    let operator = Operator::new();
+const JOBS: i64 = 3000;
+
+/// Backs up a queue with so many jobs that a test can act during its restore.
+fn back_up_a_backlog(cluster: &Cluster, operator: &Operator) {
     let commands = (1..JOBS)
         .flat_map(|id| [format!("HSET bull:mail:{id} data old"), format!("LPUSH bull:mail:wait {id}")]);
     let commands: Vec<Vec<Vec<u8>>> = commands.map(|line| line.split(' ').map(Vec::from).collect()).collect();
     cluster.connect(0).pipeline(&commands).expect("replies");
-    send(&cluster, &format!("SET bull:mail:id {}", JOBS - 1));
-    add_job(&cluster, "bull:mail", "old");
-    operator.succeeds(&cluster, "backup file", "3,003 values");
+    send(cluster, &format!("SET bull:mail:id {}", JOBS - 1));
+    add_job(cluster, "bull:mail", "old");
+    operator.succeeds(cluster, "backup file", "3,003 values");
+}
+
+/// Flushes the cluster, and starts a restore. Returns once it has claimed the queue.
+fn begin_restore(cluster: &Cluster, operator: &Operator, line: &str) -> Child {
+    send(cluster, "FLUSHALL");
+    let restore = operator.command(cluster, line).spawn().expect("the binary runs");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    // The counter and the claim come first.
+    while matches!(send(cluster, "DBSIZE"), Reply::Integer(..3)) {
+        assert!(Instant::now() < deadline, "{line} restores nothing");
+    }
+    restore
+}
+
+#[test]
+fn a_queue_that_was_deleted_since_it_was_claimed_is_left_out() {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    back_up_a_backlog(&cluster, &operator);
+    let mut restore = begin_restore(&cluster, &operator, "restore file --merge");
+    restore.kill().expect("it is a child");
+    restore.wait().expect("it ends");
+    send(&cluster, "DEL bull:mail:id");
+    add_job(&cluster, "bull:mail", "new");
+    operator.fails(&cluster, "restore file --merge", "the BullMQ queue bull:mail is left out");
+    assert_eq!(send(&cluster, "LLEN bull:mail:wait"), Reply::Integer(1));
+    assert_eq!(send(&cluster, "KEYS *restoring:*").items(), []);
+}
+
+#[test]
+fn old_jobs_join_those_that_are_added_during_a_restore_or_before_it_resumes() {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    back_up_a_backlog(&cluster, &operator);
     for (line, is_killed) in [
         ("restore file", false),
         ("restore file --skip-existing", false),
         ("restore file --merge", true),
         ("restore file", true),
     ] {
-        send(&cluster, "FLUSHALL");
-        let mut restore = operator.command(&cluster, line).spawn().expect("the binary runs");
-        // The counter and the marker come first.
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while matches!(send(&cluster, "DBSIZE"), Reply::Integer(..3)) {
-            assert!(Instant::now() < deadline, "{line} restores nothing");
-        }
+        let mut restore = begin_restore(&cluster, &operator, line);
         if is_killed {
             restore.kill().expect("it is a child");
         }

@@ -1,7 +1,8 @@
 //! Merges queues that have BullMQ's keys after they were deleted, while a producer adds jobs to them.
 //!
 //! No new job may get the id of a restored one, and no job may be missing from its list. A queue is restored whole, or is
-//! reported as left out and gets no old job. Some merges are killed and repeated.
+//! reported as left out and gets no old job. Some merges are killed and repeated, and a worker takes a job in
+//! between, which must not be queued again.
 
 use std::time::Duration;
 
@@ -42,8 +43,11 @@ pub(super) async fn merge_while_jobs_are_added(nodes: u64, cluster_id: u128) -> 
         let merge = || backup.merge_queues(operator(cluster_id, nodes), &pattern);
         let may_be_killed = number % 2 == 0;
         let merge_twice = async {
-            if may_be_killed && let Ok(merged) = timeout(delay(), merge()).await {
-                return merged;
+            if may_be_killed {
+                if let Ok(merged) = timeout(delay(), merge()).await {
+                    return merged;
+                }
+                retry(1, &["LMOVE", &queue.key("wait"), &queue.key("taken"), "RIGHT", "LEFT"]).await;
             }
             merge().await
         };
@@ -91,9 +95,18 @@ impl Queue {
         retry(1, &["HGET", &self.key(id), "data"]).await.text().as_deref() == Some("old")
     }
 
+    async fn ids_in(&self, list: &str) -> Vec<String> {
+        retry(1, &["LRANGE", &self.key(list), "0", "-1"])
+            .await
+            .items()
+            .iter()
+            .filter_map(Reply::text)
+            .collect()
+    }
+
     async fn check(&self, is_restored: bool, new_id: &String) -> ScenarioResult {
-        let waiting = retry(1, &["LRANGE", &self.key("wait"), "0", "-1"]).await;
-        let waiting: Vec<String> = waiting.items().iter().filter_map(Reply::text).collect();
+        let waiting = self.ids_in("wait").await;
+        let taken = self.ids_in("taken").await;
         let mut expected = vec![new_id];
         for id in &self.old_ids {
             if self.is_old(id).await != is_restored {
@@ -106,9 +119,9 @@ impl Queue {
                 expected.push(id);
             }
         }
-        if !expected.iter().all(|id| waiting.contains(id)) {
+        if !expected.iter().all(|id| waiting.contains(id) != taken.contains(id)) {
             return Err(format!(
-                "after a merge, {} has {waiting:?} instead of {expected:?}",
+                "after a merge, {} has {waiting:?}, and {taken:?} were taken of {expected:?}",
                 self.key("wait")
             ));
         }

@@ -29,6 +29,7 @@ pub enum MergeMode {
     /// The result is that of `Whole`, but the live key stays as it is.
     DryRun,
     /// As `Whole`, but a live list or sorted set also gets the saved members that it lacks. A list gets them at its right end.
+    /// A string with an integer is raised to the saved one.
     Join,
 }
 

@@ -52,14 +52,16 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
             {
                 change.keyspace.change_value(&merge.to, |value| (value.keep_dead_letter(letter), false));
             }
-            let has_ids = matches!(saved.value_type(), ValueType::List | ValueType::SortedSet);
-            if merge.mode == MergeMode::Join && has_ids {
-                MergeResult::Merged(Merged {
-                    entries: join_value(change, merge, &saved),
-                    ..Merged::default()
-                })
-            } else {
-                MergeResult::Kept { is_equal }
+            let joined = match (merge.mode, saved.value_type()) {
+                (MergeMode::Join, ValueType::List | ValueType::SortedSet) => {
+                    Some(add_missing(change, merge, &saved))
+                }
+                (MergeMode::Join, ValueType::String) if raise(change, merge, &saved) => Some(1),
+                _ => None,
+            };
+            match joined {
+                Some(entries) => MergeResult::Merged(Merged { entries, ..Merged::default() }),
+                None => MergeResult::Kept { is_equal },
             }
         }
         Some(_) => MergeResult::Refused(MergeRefusal::WrongType),
@@ -73,7 +75,7 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
 }
 
 /// Returns how many members the live value has got.
-fn join_value(change: &mut Change<'_>, merge: &Merge, saved: &Value) -> u64 {
+fn add_missing(change: &mut Change<'_>, merge: &Merge, saved: &Value) -> u64 {
     let live = change.keyspace.value(&merge.to).expect("the caller has found it");
     let names: BTreeSet<Text> = live.members_from(0).map(|member| member.name.to_text()).collect();
     let missing = saved.members_from(0).map(MemberRef::to_member);
@@ -83,6 +85,19 @@ fn join_value(change: &mut Change<'_>, merge: &Merge, saved: &Value) -> u64 {
         change.keyspace.change_value(&merge.to, |value| (value.extend(missing), true));
     }
     count
+}
+
+/// Returns whether the live integer was lower.
+fn raise(change: &mut Change<'_>, merge: &Merge, saved: &Value) -> bool {
+    let integer = |value: &Value| str::from_utf8(value.as_string()?).ok()?.parse::<i64>().ok();
+    let live = change.keyspace.value(&merge.to).expect("the caller has found it");
+    let is_lower = matches!((integer(live), integer(saved)), (Some(live), Some(saved)) if live < saved);
+    if is_lower {
+        let mut raised = saved.without_dead_letters();
+        raised.set_deadline(live.deadline());
+        put(change, &merge.to, raised);
+    }
+    is_lower
 }
 
 fn merge_stream(change: &mut Change<'_>, merge: &Merge) -> BlobResult<MergeResult> {

@@ -6,7 +6,8 @@
 //!
 //! 1. A queue is left out if its counter or one of its jobs differs in the cluster (`queue_plan.rs`).
 //! 2. Restoring the counter claims the queue. From then on, new jobs have other ids than the old ones.
-//! 3. So the old ids can join whatever lists clients have created meanwhile (`passes.rs`).
+//! 3. The data of the jobs is restored, and the lists and sorted sets with their ids are staged under other names (`passes.rs`).
+//! 4. Each staged key joins the one that clients may have created meanwhile. That consumes it, so no retry queues a job twice.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -25,6 +26,7 @@ const EVENTS: &[u8] = b":events";
 const PARENTS: &[u8] = b":waiting-children";
 /// These collections hold no jobs, and even an idle worker changes them.
 const WITHOUT_JOBS: [&[u8]; 3] = [META, b":marker", b":stalled"];
+const METRICS: &[u8] = b":metrics:";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pass {
@@ -47,11 +49,15 @@ pub(crate) enum QueueState {
     Equal,
     /// This restore, or the run that it resumes, has made sure that the cluster has the backup's counter.
     Claimed,
+    /// Only the last step is left.
+    Staged,
     LeftOut,
 }
 
 pub(crate) struct JobQueue {
     counter: ListedStream,
+    /// The keys with ids, except those that the cluster has already.
+    ids: Vec<ListedStream>,
     pub state: QueueState,
 }
 
@@ -105,8 +111,6 @@ pub(crate) struct JobQueues {
     pub by_name: BTreeMap<StreamKey, JobQueue>,
     /// The jobs of a flow name each other by their whole keys, in any queue.
     pub has_flows: bool,
-    /// Keys with ids that the cluster has already. A join would put back the ids that workers take during the restore.
-    equal: HashSet<StreamKey>,
 }
 
 impl JobQueues {
@@ -120,7 +124,7 @@ impl JobQueues {
             names.add(&listed?);
         }
         names.with_events.retain(|queue| names.with_meta.contains(queue));
-        let mut queues = Self { has_flows: names.has_flows, ..Self::default() };
+        let mut queues = Self { by_name: BTreeMap::new(), has_flows: names.has_flows };
         if names.with_events.is_empty() {
             return Ok(queues);
         }
@@ -131,16 +135,22 @@ impl JobQueues {
                 && names.contains(&queue)
             {
                 let counter = ListedStream { key: listed.key.detached(), ..listed };
-                queues.by_name.insert(queue.detached(), JobQueue { counter, state: QueueState::Missing });
+                queues.by_name.insert(
+                    queue.detached(),
+                    JobQueue { counter, ids: Vec::new(), state: QueueState::Missing },
+                );
             }
         }
         let mut selected = HashSet::new();
         for listed in catalog() {
             let listed = listed?;
-            if let Some((queue, Role::Counter | Role::Ids | Role::Data)) = queues.role_of(&listed)
-                && is_selected(&listed.key)
-            {
+            let Some((queue, role)) = queues.role_of(&listed) else { continue };
+            if role != Role::Other && is_selected(&listed.key) {
                 selected.insert(queue.detached());
+            }
+            if role == Role::Ids {
+                let ids = &mut queues.by_name.get_mut(&queue).expect("it was just found").ids;
+                ids.push(ListedStream { key: listed.key.detached(), ..listed });
             }
         }
         queues.by_name.retain(|queue, _| selected.contains(queue));
@@ -155,40 +165,38 @@ impl JobQueues {
             .collect()
     }
 
+    /// The parents of flows come first, because a child must find its parent when it finishes.
+    pub fn ids(&self, state: QueueState) -> Vec<ListedStream> {
+        let queues = self.by_name.values().filter(|queue| queue.state == state);
+        let mut ids: Vec<_> = queues.flat_map(|queue| &queue.ids).cloned().collect();
+        ids.sort_by_key(|listed| !listed.key.name().ends_with(PARENTS));
+        ids
+    }
+
     pub fn must_be_compared(&self, listed: &ListedStream) -> bool {
         matches!(self.role_of(listed), Some((queue, Role::Ids | Role::Data)) if self.by_name[&queue].state == QueueState::Equal)
     }
 
+    /// A join of a key that the cluster has would put back the ids that workers take during the restore.
     pub fn add_equal(&mut self, listed: &ListedStream) {
-        if self.has_ids(listed) {
-            self.equal.insert(listed.key.detached());
-        }
+        self.queue_mut(listed).ids.retain(|ids| ids.key != listed.key);
     }
 
-    pub fn leave_out(&mut self, listed: &ListedStream) {
-        self.set_state(listed, QueueState::LeftOut);
+    /// Sets the state of the key's queue.
+    pub fn set_state(&mut self, listed: &ListedStream, state: QueueState) {
+        self.queue_mut(listed).state = state;
     }
 
-    pub fn claim(&mut self, counter: &ListedStream) {
-        self.set_state(counter, QueueState::Claimed);
-    }
-
-    fn set_state(&mut self, listed: &ListedStream, state: QueueState) {
+    fn queue_mut(&mut self, listed: &ListedStream) -> &mut JobQueue {
         let (queue, _) = self.role_of(listed).expect("the key belongs to a queue");
-        self.by_name.get_mut(&queue).expect("it was just found").state = state;
+        self.by_name.get_mut(&queue).expect("it was just found")
     }
 
     /// `None` if no pass restores the key.
     pub fn pass_of(&self, listed: &ListedStream) -> Option<Pass> {
         if let Some((queue, role)) = self.role_of(listed) {
             let is_claimed = self.by_name[&queue].state == QueueState::Claimed;
-            if !is_claimed || role == Role::Counter || self.equal.contains(&listed.key) {
-                return None;
-            }
-            // A child of a flow must find its parent when it finishes.
-            if role == Role::Data || listed.key.name().ends_with(PARENTS) {
-                return Some(Pass::Data);
-            }
+            return (is_claimed && matches!(role, Role::Data | Role::Other)).then_some(Pass::Data);
         }
         Some(match listed.outline.value_type {
             None | Some(ValueType::String | ValueType::Hash) => Pass::Data,
@@ -199,11 +207,7 @@ impl JobQueues {
 
     /// Whether clients of a queue may create the key for new jobs too.
     pub fn is_shared(&self, listed: &ListedStream) -> bool {
-        matches!(self.role_of(listed), Some((_, Role::Ids | Role::Other)))
-    }
-
-    pub fn has_ids(&self, listed: &ListedStream) -> bool {
-        matches!(self.role_of(listed), Some((_, Role::Ids)))
+        matches!(self.role_of(listed), Some((_, Role::Other)))
     }
 
     /// The name of the key's queue, and what the key is to it.
@@ -219,9 +223,9 @@ impl JobQueues {
         let role = match listed.outline.value_type {
             _ if last_part == COUNTER => Role::Counter,
             None | Some(ValueType::String) => Role::Other,
-            Some(_) if WITHOUT_JOBS.contains(&last_part) => Role::Other,
-            Some(ValueType::List | ValueType::SortedSet) => Role::Ids,
-            Some(ValueType::Hash | ValueType::Set) => Role::Data,
+            Some(_) if WITHOUT_JOBS.contains(&last_part) || last_part.starts_with(METRICS) => Role::Other,
+            Some(ValueType::List | ValueType::SortedSet) if !last_part[1..].contains(&b':') => Role::Ids,
+            Some(_) => Role::Data,
         };
         Some((queue, role))
     }
@@ -270,6 +274,9 @@ mod tests {
             value("bull:mail:id", ValueType::String),
             value("bull:mail:meta", ValueType::Hash),
             value("bull:mail:7", ValueType::Hash),
+            value("bull:mail:7:logs", ValueType::List),
+            value("bull:mail:wait", ValueType::List),
+            value("bull:mail:waiting-children", ValueType::SortedSet),
             listed(0, "bull:mail:events", None),
             value("orders:id", ValueType::String),
             listed(0, "orders:events", None),
@@ -283,7 +290,7 @@ mod tests {
 
     fn queues() -> JobQueues {
         let mut queues = selecting(|_| true);
-        queues.claim(&value("bull:mail:id", ValueType::String));
+        queues.set_state(&value("bull:mail:id", ValueType::String), QueueState::Claimed);
         queues
     }
 
@@ -320,9 +327,10 @@ mod tests {
             ("orders:id", ValueType::String, Some(Pass::Data)),
             ("rq:job:7", ValueType::Hash, Some(Pass::Data)),
             ("bull:mail:7:dependencies", ValueType::Set, Some(Pass::Data)),
-            ("bull:mail:waiting-children", ValueType::SortedSet, Some(Pass::Data)),
+            ("bull:mail:7:logs", ValueType::List, Some(Pass::Data)),
             ("rq:queue:default", ValueType::List, Some(Pass::Lists)),
-            ("bull:mail:delayed", ValueType::SortedSet, Some(Pass::Sets)),
+            ("rq:scheduled:default", ValueType::SortedSet, Some(Pass::Sets)),
+            ("bull:mail:delayed", ValueType::SortedSet, None),
         ] {
             assert_eq!(queues().pass_of(&value(name, value_type)), pass, "{name}");
         }
@@ -331,7 +339,7 @@ mod tests {
     #[test]
     fn a_key_that_differs_leaves_out_only_its_queue() {
         let mut queues = queues();
-        queues.leave_out(&value("bull:mail:7", ValueType::Hash));
+        queues.set_state(&value("bull:mail:7", ValueType::Hash), QueueState::LeftOut);
         for (database, name, is_left_out) in [
             (0, "bull:mail:7", true),
             (0, "bull:mail:7:logs", true),
@@ -346,24 +354,31 @@ mod tests {
     }
 
     #[test]
-    fn only_keys_with_jobs_are_compared_and_equal_ids_are_not_joined() {
-        for (name, value_type, is_compared, is_restored) in [
-            ("bull:mail:wait", ValueType::List, true, false),
-            ("bull:mail:delayed", ValueType::SortedSet, true, false),
-            ("bull:mail:7", ValueType::Hash, true, true),
-            ("bull:mail:meta", ValueType::Hash, false, true),
-            ("bull:mail:marker", ValueType::SortedSet, false, true),
-            ("bull:mail:stalled-check", ValueType::String, false, true),
-            ("celery", ValueType::List, false, true),
+    fn only_keys_with_jobs_are_compared() {
+        let mut queues = queues();
+        queues.set_state(&value("bull:mail:id", ValueType::String), QueueState::Equal);
+        for (name, value_type, is_compared) in [
+            ("bull:mail:wait", ValueType::List, true),
+            ("bull:mail:delayed", ValueType::SortedSet, true),
+            ("bull:mail:7", ValueType::Hash, true),
+            ("bull:mail:meta", ValueType::Hash, false),
+            ("bull:mail:marker", ValueType::SortedSet, false),
+            ("bull:mail:metrics:completed", ValueType::Hash, false),
+            ("bull:mail:stalled-check", ValueType::String, false),
+            ("celery", ValueType::List, false),
         ] {
-            let counter = value("bull:mail:id", ValueType::String);
-            let key = value(name, value_type);
-            let mut queues = queues();
-            queues.set_state(&counter, QueueState::Equal);
-            assert_eq!(queues.must_be_compared(&key), is_compared, "{name}");
-            queues.add_equal(&key);
-            queues.claim(&counter);
-            assert_eq!(queues.pass_of(&key).is_some(), is_restored, "{name}");
+            assert_eq!(queues.must_be_compared(&value(name, value_type)), is_compared, "{name}");
         }
+    }
+
+    #[test]
+    fn parents_are_joined_first_and_equal_keys_not_at_all() {
+        let mut queues = queues();
+        let names = |queues: &JobQueues| {
+            Vec::from_iter(queues.ids(QueueState::Claimed).iter().map(|ids| ids.key.name().clone()))
+        };
+        assert_eq!(names(&queues), ["bull:mail:waiting-children", "bull:mail:wait"]);
+        queues.add_equal(&value("bull:mail:wait", ValueType::List));
+        assert_eq!(names(&queues), ["bull:mail:waiting-children"]);
     }
 }

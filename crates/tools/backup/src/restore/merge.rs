@@ -55,6 +55,26 @@ pub(super) async fn delete(remote: &RemoteCluster, targets: &[Target<'_>]) -> an
     Ok(())
 }
 
+/// Merges values that are completely loaded under the keys of `loaded`. If such a key is gone, the result is
+/// [`MergeRefusal::Incomplete`].
+pub(super) async fn merge_loaded(
+    remote: &RemoteCluster,
+    loaded: &[Target<'_>],
+    targets: &[Target<'_>],
+    mode: MergeMode,
+) -> anyhow::Result<Vec<MergeResult>> {
+    let merges = loaded.iter().zip(targets).map(|(loaded, target)| Merge {
+        from: loaded.key.clone(),
+        records: target.listed.spans.iter().map(|span| u64::from(span.records)).sum(),
+        ..unloaded(target, mode)
+    });
+    let mut results = Vec::new();
+    for call in split_into_calls(merges, |merge| merge.from.name().len()) {
+        results.append(&mut remote.merge(&call).await?);
+    }
+    Ok(results)
+}
+
 /// Returns a result for each target.
 pub(crate) async fn merge(
     remote: &RemoteCluster,

@@ -1,23 +1,22 @@
-//! Restores the selected keys in the order that `job_queues.rs` gives them. The keys that BullMQ's clients share are restored here, in the
-//! same way for every kind of restore.
+//! Restores the selected keys in the order that `job_queues.rs` gives them. The steps for BullMQ's queues are the same in every kind of
+//! restore.
 
-use anyhow::bail;
-use rivermark_commands::command::{MergeMode, MergeResult};
+use rivermark_commands::command::{MergeMode, MergeRefusal, MergeResult};
 use rivermark_types::versions;
 
 use crate::listing::ListedStream;
+use crate::loads::Target;
 use crate::progress::Progress;
 use crate::remote::RemoteCluster;
-use crate::report::stream_name;
 use crate::restore::existing::Mode;
 use crate::restore::job_queues::{JobQueues, Pass, QueueState};
 use crate::restore::loader::Loader;
-use crate::restore::merge::{delete, merge, mode};
-use crate::restore::queue_plan::markers;
+use crate::restore::merge::{delete, merge, merge_loaded, mode};
+use crate::restore::queue_plan::{OwnKey, own_keys};
 use crate::restore::restored::Restored;
 use crate::restore::source::Source;
 
-/// `restore_others` gets the remaining keys, a batch at a time, and counts those that it creates.
+/// `restore_others` gets the keys that need no special care, a batch at a time, and counts those that it creates.
 pub(crate) async fn restore_in_passes(
     remote: &RemoteCluster,
     source: &Source<'_>,
@@ -26,57 +25,123 @@ pub(crate) async fn restore_in_passes(
     progress: &Progress,
     mut restore_others: impl AsyncFnMut(&[ListedStream], &mut Restored) -> anyhow::Result<()>,
 ) -> anyhow::Result<Restored> {
-    let mut restored = Restored::default();
-    for state in [QueueState::Missing, QueueState::Equal] {
-        let counters = queues.counters(state);
-        let targets = source.targets(&counters);
-        let results = merge(remote, source.chain, &targets, mode(is_dry_run), progress).await?;
-        for (target, result) in targets.iter().zip(results) {
-            match result {
-                MergeResult::Created => {
-                    restored.add(target, source.policies);
-                    queues.claim(target.listed);
-                }
-                MergeResult::Kept { is_equal: true } if state == QueueState::Equal => {
-                    queues.claim(target.listed)
-                }
-                // A producer was faster. A counter that was missing is the producer's even if it is equal.
-                _ => queues.leave_out(target.listed),
-            }
-        }
-    }
-    let claimed = if is_dry_run { Vec::new() } else { queues.counters(QueueState::Claimed) };
-    let markers = markers(source, &claimed);
-    Loader::new(remote, source.chain, Mode::Exclusive).load(&markers, progress).await?;
-    let can_join = !is_dry_run && remote.topology.version() >= versions::JOINED_VALUES;
-    let shared_mode = if can_join { MergeMode::Join } else { mode(is_dry_run) };
+    let mut steps = Steps { remote, source, queues, is_dry_run, progress, restored: Restored::default() };
+    steps.claim().await?;
     for pass in Pass::ALL {
         for batch in source.batches() {
             let mut batch = batch?;
-            batch.retain(|listed| queues.pass_of(listed) == Some(pass));
-            let (shared, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(|it| queues.is_shared(it));
-            restore_others(&others, &mut restored).await?;
-            let targets = source.targets(&shared);
-            let results = merge(remote, source.chain, &targets, shared_mode, progress).await?;
-            for (target, result) in targets.iter().zip(results) {
-                match result {
-                    MergeResult::Created => restored.add(target, source.policies),
-                    MergeResult::Merged(got) if got.is_change() => restored.add(target, source.policies),
-                    MergeResult::Kept { is_equal: false } | MergeResult::Refused(_)
-                        if queues.has_ids(target.listed) && !is_dry_run =>
-                    {
-                        let advice = if can_join {
-                            "check that its live key has the backup's type"
-                        } else {
-                            "a client has changed it, so run `rivermark cluster finish-upgrade` first"
-                        };
-                        bail!("cannot put the old jobs into {}: {advice}", stream_name(&target.key));
-                    }
-                    _ => {}
+            batch.retain(|listed| steps.queues.pass_of(listed) == Some(pass));
+            let (shared, others): (Vec<_>, Vec<_>) =
+                batch.into_iter().partition(|it| steps.queues.is_shared(it));
+            restore_others(&others, &mut steps.restored).await?;
+            steps.merge(&shared, mode(is_dry_run)).await?;
+        }
+    }
+    if is_dry_run {
+        let ids = [QueueState::Claimed, QueueState::Staged].map(|state| steps.queues.ids(state)).concat();
+        steps.merge(&ids, MergeMode::DryRun).await?;
+    } else {
+        steps.stage().await?;
+        steps.publish().await?;
+    }
+    Ok(steps.restored)
+}
+
+struct Steps<'a> {
+    remote: &'a RemoteCluster,
+    source: &'a Source<'a>,
+    queues: &'a mut JobQueues,
+    is_dry_run: bool,
+    progress: &'a Progress,
+    restored: Restored,
+}
+
+impl Steps<'_> {
+    async fn claim(&mut self) -> anyhow::Result<()> {
+        for state in [QueueState::Missing, QueueState::Equal] {
+            let counters = self.queues.counters(state);
+            for (counter, result) in counters.iter().zip(self.merge(&counters, mode(self.is_dry_run)).await?)
+            {
+                let next = match result {
+                    MergeResult::Created => QueueState::Claimed,
+                    MergeResult::Kept { is_equal: true } if state == QueueState::Equal => QueueState::Claimed,
+                    // A producer was faster. A counter that was missing is the producer's even if it is equal.
+                    _ => QueueState::LeftOut,
+                };
+                self.queues.set_state(counter, next);
+            }
+        }
+        if !self.is_dry_run {
+            self.load(OwnKey::Claim, &self.queues.counters(QueueState::Claimed)).await?;
+        }
+        Ok(())
+    }
+
+    async fn stage(&mut self) -> anyhow::Result<()> {
+        self.load(OwnKey::Staged, &self.queues.ids(QueueState::Claimed)).await?;
+        let counters = self.queues.counters(QueueState::Claimed);
+        self.load(OwnKey::Staged, &counters).await?;
+        for counter in &counters {
+            self.queues.set_state(counter, QueueState::Staged);
+        }
+        Ok(())
+    }
+
+    async fn publish(&mut self) -> anyhow::Result<()> {
+        let counters = self.queues.counters(QueueState::Staged);
+        let all_ids = self.queues.ids(QueueState::Staged);
+        let can_join = self.remote.topology.version() >= versions::JOINED_VALUES;
+        let mode = if can_join { MergeMode::Join } else { MergeMode::Whole };
+        for (counter, result) in counters.iter().zip(self.merge(&counters, mode).await?) {
+            // The counter was missing or lower, so the queue has been deleted since it was claimed.
+            if !matches!(result, MergeResult::Kept { .. }) {
+                self.queues.set_state(counter, QueueState::LeftOut);
+            }
+        }
+        let ids = self.queues.ids(QueueState::Staged);
+        let targets = self.source.targets(&ids);
+        let staged = own_keys(self.source, OwnKey::Staged, &ids);
+        for (target, result) in targets.iter().zip(merge_loaded(self.remote, &staged, &targets, mode).await?)
+        {
+            match result {
+                MergeResult::Created | MergeResult::Merged(_) => {
+                    self.restored.add(target, self.source.policies)
+                }
+                // An earlier attempt has consumed the staged key.
+                MergeResult::Refused(MergeRefusal::Incomplete) | MergeResult::Kept { is_equal: true } => {}
+                MergeResult::Refused(_) | MergeResult::Kept { is_equal: false } => {
+                    self.queues.set_state(target.listed, QueueState::LeftOut);
                 }
             }
         }
+        // A run that finds only the claim would stage the ids again, so the staged counter goes last.
+        for (kind, keys) in
+            [(OwnKey::Claim, &counters), (OwnKey::Staged, &all_ids), (OwnKey::Staged, &counters)]
+        {
+            delete(self.remote, &own_keys(self.source, kind, keys)).await?;
+        }
+        Ok(())
     }
-    delete(remote, &markers).await?;
-    Ok(restored)
+
+    async fn merge(&mut self, keys: &[ListedStream], mode: MergeMode) -> anyhow::Result<Vec<MergeResult>> {
+        let targets: Vec<Target<'_>> = self.source.targets(keys);
+        let results = merge(self.remote, self.source.chain, &targets, mode, self.progress).await?;
+        for (target, result) in targets.iter().zip(&results) {
+            if *result == MergeResult::Created {
+                self.restored.add(target, self.source.policies);
+            }
+        }
+        Ok(results)
+    }
+
+    /// Repeating the loads continues a key that an interrupted run has begun.
+    async fn load(&self, kind: OwnKey, keys: &[ListedStream]) -> anyhow::Result<()> {
+        let mut loader = Loader::new(self.remote, self.source.chain, Mode::Exclusive);
+        loader.load(&own_keys(self.source, kind, keys), self.progress).await?;
+        anyhow::ensure!(
+            loader.modified.is_empty(),
+            "a client has changed a key that matches {{*}}restoring:*: delete those keys"
+        );
+        Ok(())
+    }
 }

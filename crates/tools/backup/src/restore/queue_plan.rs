@@ -39,12 +39,16 @@ pub(crate) async fn plan_queues(
         queues.by_name.retain(|queue, _| selection.has_whole_queue(queue));
     }
     let counters = queues.counters(QueueState::Missing);
-    let is_resumed = which_exist(remote, &markers(source, &counters)).await?;
     let exists = which_exist(remote, &source.targets(&counters)).await?;
-    for ((queue, is_resumed), exists) in queues.by_name.values_mut().zip(is_resumed).zip(exists) {
-        if exists {
-            queue.state = if is_resumed { QueueState::Claimed } else { QueueState::Equal };
-        }
+    let is_claimed = which_exist(remote, &own_keys(source, OwnKey::Claim, &counters)).await?;
+    let is_staged = which_exist(remote, &own_keys(source, OwnKey::Staged, &counters)).await?;
+    for (index, queue) in queues.by_name.values_mut().enumerate() {
+        queue.state = match (is_staged[index], is_claimed[index], exists[index]) {
+            (true, _, _) => QueueState::Staged,
+            (false, true, true) => QueueState::Claimed,
+            (false, false, true) => QueueState::Equal,
+            (false, _, false) => QueueState::Missing,
+        };
     }
     // The counters usually settle it, which saves loading the jobs.
     let counters = queues.counters(QueueState::Equal);
@@ -71,16 +75,28 @@ async fn compare(
         match result {
             MergeResult::Created => {}
             MergeResult::Kept { is_equal: true } => queues.add_equal(listed),
-            _ => queues.leave_out(listed),
+            _ => queues.set_state(listed, QueueState::LeftOut),
         }
     }
     Ok(())
 }
 
-/// For each counter, the key that exists while a restore of this backup has claimed its queue. A flush ends the claim, as it must.
-pub(super) fn markers<'a>(source: &Source<'_>, counters: &'a [ListedStream]) -> Vec<Target<'a>> {
-    let purpose = format!("restoring:{:016x}", source.chain.latest().id());
-    let mut targets = source.targets(counters);
+/// The keys in which a restore keeps its progress with a queue. A flush deletes them together with that progress.
+#[derive(Clone, Copy)]
+pub(super) enum OwnKey {
+    /// A copy of the counter, which shows that the queue is claimed.
+    Claim,
+    /// A copy of a key with ids. That of the counter shows that the data and all those copies are complete.
+    Staged,
+}
+
+pub(super) fn own_keys<'a>(source: &Source<'_>, kind: OwnKey, keys: &'a [ListedStream]) -> Vec<Target<'a>> {
+    let kind = match kind {
+        OwnKey::Claim => "claim",
+        OwnKey::Staged => "staged",
+    };
+    let purpose = format!("restoring:{:016x}:{kind}", source.chain.latest().id());
+    let mut targets = source.targets(keys);
     for target in &mut targets {
         target.key = key_in_slot(&target.key, &purpose);
     }
@@ -97,7 +113,7 @@ pub(super) fn report_queues(queues: &JobQueues, selection: &Selection) -> anyhow
         let bull_prefix = &live[..live.iter().rposition(|byte| *byte == b':').unwrap_or(0)];
         say_err!(
             "the BullMQ queue {} is left out, because the cluster has it with other jobs or states. If the backup has jobs that it lacks, \
-             restore them with {} --into 'old:{}', and run a worker whose option prefix is old:{}",
+             restore them with {} --into 'old:{}', and run a worker whose option prefix is old:{}. Instead of old:, any prefix that is not in use will do",
             stream_name(&StreamKey::new(queue.database(), live.clone().into())),
             options_for(queue),
             printable(prefix),

@@ -93,6 +93,22 @@ fn a_join_adds_the_members_that_a_list_or_a_sorted_set_lacks_once() {
 }
 
 #[test]
+fn a_join_only_raises_an_integer() {
+    let raised = MergeResult::Merged(Merged { entries: 1, ..Merged::default() });
+    let kept = |is_equal| MergeResult::Kept { is_equal };
+    for (live, expected, length) in
+        [("9", raised, 2), ("10", kept(true), 2), ("100", kept(false), 3), ("x", kept(false), 1)]
+    {
+        let mut shards = Shards::new();
+        shards.run("SET j 10");
+        let (load, whole) = back_up(&shards);
+        shards.run(&format!("SET j {live}"));
+        assert_eq!(merge(&mut shards, &(load, Merge { mode: MergeMode::Join, ..whole })), expected);
+        assert_eq!(shards.integer("STRLEN j"), length, "{live}");
+    }
+}
+
+#[test]
 fn a_recreated_stream_gets_its_entries_and_its_group_once() {
     let mut shards = queue();
     let backup = back_up(&shards);
