@@ -296,6 +296,18 @@ fn a_wrong_retention_is_undone_and_a_stopped_archiver_is_reported() {
 }
 
 #[test]
+fn an_archiver_that_is_stopped_while_it_starts_exits_with_0() {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    let killed = Archiver::start(operator.command(&cluster, FOLLOW));
+    killed.catch_up(&cluster);
+    drop(killed);
+    let archiver = Archiver::start(operator.command(&cluster, FOLLOW));
+    cluster.wait_until("it waits for the first", |_| archiver.output().contains("another archiver"));
+    archiver.stop();
+}
+
+#[test]
 fn a_point_costs_what_has_changed() {
     let cluster = Cluster::start(1, 3);
     let operator = Operator::new();

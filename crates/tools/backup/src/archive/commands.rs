@@ -50,20 +50,31 @@ pub(crate) async fn follow(
         takeover_after: TAKEOVER_AFTER,
         registration_timeout: Duration::from_secs(arguments.cluster.wait_seconds),
     };
-    let started = Archiver::start(&source, store, options).await;
+    let [mut interrupt, mut terminate] = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+    let mut signalled = async || {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+    let started = tokio::select! {
+        started = Box::pin(Archiver::start(&source, store, options)) => started,
+        () = signalled() => exit(),
+    };
     if started.is_err() && is_created {
         // This fails if another archiver has written to it meanwhile.
         let _ = std::fs::remove_dir(path);
     }
     let archiver = started?;
-    let [mut interrupt, mut terminate] = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
     say!("archiving to {location} every {}", human::exact_duration(interval.as_millis() as u64));
     tokio::select! {
         result = Box::pin(archiver.run()) => match result? {},
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
+        () = signalled() => archiver.stop().await,
     }
-    archiver.stop().await;
+    exit()
+}
+
+fn exit() -> ! {
     say!("stopped");
     // The runtime would wait for a request to a store that hangs. A file that is not complete does not appear.
     std::process::exit(0)
