@@ -97,6 +97,7 @@ fn an_archive_outlasts_a_store_that_hangs(setup: &Setup) {
     );
     send(cluster, "DEL during-outage");
     let archiver = follow();
+    archiver.catch_up(cluster);
     cluster.wait_until("the unused file is deleted", |_| store.try_request("GET", unused, &[]).is_none());
     archiver.stop();
     setup.ends("backup --forget-archive", 0, "");
