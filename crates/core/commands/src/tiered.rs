@@ -101,7 +101,7 @@ pub trait Tiered {
         ImageLookup::NotYet
     }
 
-    /// Provides the image that [`ApplyError::NeedsImage`] asked for. It is not replicated state until it is attached. A fork
+    /// Provides the image that `ApplyError::NeedsImage` asked for. It is not replicated state until it is attached. A fork
     /// keeps it.
     fn offer_image(&mut self, _image: SlotImage) {}
 

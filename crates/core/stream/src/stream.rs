@@ -702,7 +702,7 @@ impl Stream {
 /// A group with a policy owns a job from its first delivery, whatever happens to the entry or to the names of its streams.
 impl Stream {
     /// Must precede the trimming of all entries up to an id. A job whose fields are damaged, or beyond the limits, is not
-    /// copied. Groups share the bytes of their copies. Returns the [steps](cost) that it took.
+    /// copied. Groups share the bytes of their copies. Returns the steps that it took.
     #[cold]
     pub fn keep_jobs(
         &mut self,

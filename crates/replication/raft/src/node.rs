@@ -1,4 +1,4 @@
-//! A cluster node. It owns its components, and [`assembly`] gives each task only the ones that it needs.
+//! A cluster node. It owns its components, and gives each task only the ones that it needs.
 //!
 //! Once all initial nodes have reported that they are empty, they bootstrap the metadata shard together ([`bootstrap`]),
 //! and its leader proposes Bootstrap. From then on, the topology determines which shards a node hosts. Every later start

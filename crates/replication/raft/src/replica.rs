@@ -420,7 +420,7 @@ impl Replica {
     }
 
     /// Returns once the replica may vote for candidates that are not the target of a leadership transfer, see
-    /// [`Timing::read_lease`].
+    /// `Timing::read_lease`.
     pub(crate) async fn may_vote(&self) {
         tokio::time::sleep_until(self.votes_from).await;
     }

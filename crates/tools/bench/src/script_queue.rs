@@ -11,7 +11,7 @@ use crate::measurement::{Measurement, Part, Window};
 use crate::prepare::load_script;
 use crate::reply::strings;
 
-/// The keys are the counter of ids, the waiting jobs, the active jobs and the events. ARGV[1] is the prefix of the jobs' keys.
+/// The keys are the counter of ids, the waiting jobs, the active jobs and the events. `ARGV[1]` is the prefix of the jobs' keys.
 const ADD: &str = "
     local id = redis.call('INCR', KEYS[1])
     redis.call('HSET', ARGV[1] .. id, 'data', ARGV[2], 'attempts', 0)

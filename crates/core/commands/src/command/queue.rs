@@ -102,7 +102,7 @@ impl QueueCommand {
         Transaction { watches: Vec::new(), steps: vec![Step::Command(self.clone().into())] }.pack()
     }
 
-    /// `None` unless an outbox message [carries a dead letter](Self::carries_letter). Other messages are not decoded.
+    /// `None` unless an outbox message carries a dead letter. Other messages are not decoded.
     pub fn unpack_dead_letter(part: &Bytes) -> Option<Self> {
         let step = part.starts_with(&PACKED_PREFIX).then(|| Transaction::unpack(part))?.ok()?.steps.pop()?;
         let Step::Command(Command::Queue(command)) = step else { return None };

@@ -38,7 +38,7 @@ impl WireValue for Sharing {
     }
 }
 
-/// Decodes [`LeavingStream::shared_records`]. All its blobs are cold.
+/// Decodes `LeavingStream::shared_records`. All its blobs are cold.
 pub(crate) fn shared_stream(records: &Bytes) -> Result<(StreamKey, Stream), RestoreError> {
     let mut restore = StreamRestore::default();
     for record in split_records(records) {

@@ -452,7 +452,7 @@ impl Group {
 
 impl Group {
     /// Records that a read has moved the cursor past this many entries. Returns whether the caller has to
-    /// [recount](Stream::recount).
+    /// recount.
     #[inline]
     pub fn count_delivered(&mut self, delivered: u64, stream: &Progress) -> bool {
         let Some(counts) = &mut self.counts else { return false };

@@ -2,7 +2,7 @@
 //!
 //! Entries released by XNACK may be claimed first, in the order of their release, then those that a policy has
 //! left waiting, then all others, longest idle first. Under a policy, these three are *ready*, *waiting* and *leased*.
-//! An entry that is *queued* in a [key queue](key_queues) cannot be claimed, and is not in that order.
+//! An entry that is *queued* in a key queue cannot be claimed, and is not in that order.
 //! All changes of records go through [`Pending::insert`], [`Pending::insert_unowned`], [`Pending::update`] and
 //! [`Pending::remove`], which maintain both orders.
 

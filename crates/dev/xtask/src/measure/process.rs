@@ -11,7 +11,7 @@ use crate::measure::servers::wait_until;
 pub struct Process(pub u32);
 
 impl Process {
-    /// Like [`Self::cpu_seconds`], with the children that have exited, such as those that rewrite Redis's AOF.
+    /// User and system time, with the children that have exited, such as those that rewrite Redis's AOF.
     pub fn cpu_seconds_with_children(self) -> Result<f64> {
         self.seconds_in_fields(4)
     }

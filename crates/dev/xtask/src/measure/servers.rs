@@ -80,7 +80,7 @@ pub fn start_replicated_redis(
     Ok(servers)
 }
 
-/// Like [`start_redis`], with a command that ends in the program, and with more options.
+/// Starts a redis-server with a command that ends in the program, and with more options.
 pub fn start_redis_with(mut program: Command, directory: &Path, port: u16, more: &[&str]) -> Result<Server> {
     std::fs::create_dir_all(directory)?;
     let child = program

@@ -299,6 +299,7 @@ pub struct PeekArguments {
     pub contains: Option<Text>,
     /// Only entries whose fields meet conditions such as 'status = paid' or 'payload.items[*].price > 100', joined
     /// with `and`. The operators are =, !=, <, <=, >, >= and ~ (contains)
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is the text of --help")]
     #[arg(long = "where", value_name = "CONDITIONS", value_parser = conditions)]
     pub conditions: Option<String>,
     /// Only entries with a whole value that matches this pattern, such as 'ann*'; may download the whole stream

@@ -1,4 +1,4 @@
-//! The rows of a [`QueueTable`]. Clusters of different releases exchange them, so their encoding must stay readable.
+//! The rows of a `QueueTable`. Clusters of different releases exchange them, so their encoding must stay readable.
 
 use bytes::Bytes;
 use rivermark_commands::Fields;

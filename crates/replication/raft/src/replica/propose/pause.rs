@@ -1,6 +1,6 @@
 //! Keeps a leader from proposing for a moment, so that a backup or a standby can read all shards at one instant.
 //!
-//! Parts wait in the queue meanwhile, in their order. Nothing relies on the pause having held: [`Replica::is_unchanged_since`]
+//! Parts wait in the queue meanwhile, in their order. Nothing relies on the pause having held: `Replica::is_unchanged_since`
 //! finds out.
 
 use std::sync::Arc;
