@@ -202,6 +202,21 @@ fn no_restore_puts_jobs_where_new_ones_would_overwrite_them() {
     }
 }
 
+#[test]
+fn only_a_merge_changes_the_existing_stream_of_a_queue() {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    for _ in 0..3 {
+        add_job(&cluster, "bull:mail", "old");
+    }
+    operator.succeeds(&cluster, "backup file", "6 values");
+    send(&cluster, "XTRIM bull:mail:events MAXLEN 1");
+    for (line, length) in [("restore file --skip-existing", 1), ("restore file --merge", 3)] {
+        operator.succeeds(&cluster, line, "restored");
+        assert_eq!(send(&cluster, "XLEN bull:mail:events"), Reply::Integer(length), "{line}");
+    }
+}
+
 const JOBS: i64 = 3000;
 
 /// Backs up a queue with so many jobs that a test can act during its restore.

@@ -135,7 +135,7 @@ impl InMemoryBackup {
         let merge_batch = async |batch: &[ListedStream], _: &mut Restored| {
             merge(&remote, &chain, &source.targets(batch), MergeMode::Whole, &progress).await.map(drop)
         };
-        restore_in_passes(&remote, &source, &mut queues, false, &progress, merge_batch).await?;
+        restore_in_passes(&remote, &source, &mut queues, false, false, &progress, merge_batch).await?;
         Ok(!queues.counters(QueueState::LeftOut).is_empty())
     }
 

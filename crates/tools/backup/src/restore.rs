@@ -221,7 +221,9 @@ async fn load(
         }
         Ok(())
     };
-    let restored = restore_in_passes(remote, source, queues, false, &progress, load_batch).await?;
+    let skips_existing = mode == Mode::SkipExisting;
+    let restored =
+        restore_in_passes(remote, source, queues, skips_existing, false, &progress, load_batch).await?;
     ensure!(
         !has_modified,
         "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
@@ -257,7 +259,7 @@ async fn run_merge(
         Ok(())
     };
     let is_dry_run = mode == MergeMode::DryRun;
-    let restored = restore_in_passes(remote, source, &mut queues, is_dry_run, &progress, merge_batch)
+    let restored = restore_in_passes(remote, source, &mut queues, false, is_dry_run, &progress, merge_batch)
         .await
         .context(source.unfinished)?;
     drop(progress);

@@ -105,7 +105,6 @@ pub(super) fn may_be_counter(key: &StreamKey) -> bool {
 }
 
 /// The BullMQ queues whose jobs or counters a restore selects.
-#[derive(Default)]
 pub(crate) struct JobQueues {
     /// By their names in the backup.
     pub by_name: BTreeMap<StreamKey, JobQueue>,

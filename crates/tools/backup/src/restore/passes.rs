@@ -16,11 +16,13 @@ use crate::restore::queue_plan::{OwnKey, own_keys};
 use crate::restore::restored::Restored;
 use crate::restore::source::Source;
 
-/// `restore_others` gets the keys that need no special care, a batch at a time, and counts those that it creates.
+/// `restore_others` gets the keys that need no special care, a batch at a time, and counts those that it creates. With
+/// `skips_existing`, it also gets the streams of queues, because a merge would change those that exist.
 pub(crate) async fn restore_in_passes(
     remote: &RemoteCluster,
     source: &Source<'_>,
     queues: &mut JobQueues,
+    skips_existing: bool,
     is_dry_run: bool,
     progress: &Progress,
     mut restore_others: impl AsyncFnMut(&[ListedStream], &mut Restored) -> anyhow::Result<()>,
@@ -31,8 +33,9 @@ pub(crate) async fn restore_in_passes(
         for batch in source.batches() {
             let mut batch = batch?;
             batch.retain(|listed| steps.queues.pass_of(listed) == Some(pass));
-            let (shared, others): (Vec<_>, Vec<_>) =
-                batch.into_iter().partition(|it| steps.queues.is_shared(it));
+            let (shared, others): (Vec<_>, Vec<_>) = batch
+                .into_iter()
+                .partition(|it| steps.queues.is_shared(it) && (it.is_value() || !skips_existing));
             restore_others(&others, &mut steps.restored).await?;
             steps.merge(&shared, mode(is_dry_run)).await?;
         }
