@@ -167,6 +167,13 @@ fn run_readme_example(cluster: &Container, program: &str, client: &DebianImage) 
     for address in ["127.0.0.1:8379", "127.0.0.1:8380", "127.0.0.1:8381"] {
         cluster.run(&[program, "health", "--wait-seconds", "60", "--address", address])?;
     }
-    run_client(client, &format!("container:{}", cluster.0), &["sh", "-c", &readme_example()?])?;
+    let network = format!("container:{}", cluster.0);
+    run_client(client, &network, &["sh", "-c", &readme_example()?])?;
+    let entries =
+        run_client(client, &network, &["redis-cli", "-e", "-p", "6381", "XRANGE", "signups", "-", "+"])?;
+    ensure!(
+        entries.ends_with("name\nann"),
+        "the example's entry is missing on the third node, which returned: {entries}"
+    );
     Ok(())
 }
