@@ -44,9 +44,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SERIES_TIMEOUT: Duration = Duration::from_secs(1);
 /// A change to a user reaches all nodes within a heartbeat or two.
 const ACL_PROPAGATION_DELAY: Duration = Duration::from_millis(250);
-/// Covers the pause of a migration, and the scans after it.
-const MIGRATION_TIMEOUT: Duration = Duration::from_secs(3);
-const MIGRATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Covers an election, or the pause of a migration and the scans after it.
+const RETRY_FOR: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// After this, a long stream leaves a partial count, from which the next request goes on.
 const COUNTING_TIME: Duration = Duration::from_secs(1);
 /// A shard that does not respond must not fail a scrape.
@@ -65,8 +65,8 @@ struct ShardResponse<T> {
     result: Result<T, Failure>,
     leader: Option<u64>,
     gap: Option<Gap>,
-    /// The replica has other slots than the topology says, so the result is a failure.
-    is_migrating: bool,
+    /// The result is a failure that the end of a migration or of an election removes.
+    is_transient: bool,
 }
 
 impl<T> ShardResponse<T> {
@@ -75,24 +75,31 @@ impl<T> ShardResponse<T> {
             answers.iter().filter_map(|answer| answer.as_ref().err().cloned()).collect();
         let reason = if errors.is_empty() { "it has no leader".to_owned() } else { errors.join("; ") };
         let gap = |as_of, reason| Some(Gap { shard: shard.get(), as_of, reason });
-        let failed = |reason: String, is_migrating| Self {
+        let failed = |reason: String, is_transient| Self {
             result: Err(Failure::Unavailable(format!("no statistics for shard {shard}: {reason}"))),
             leader: None,
             gap: gap(None, reason),
-            is_migrating,
+            is_transient,
         };
         match answers.into_iter().flatten().max_by_key(|(freshness, _)| *freshness) {
             Some((freshness, _)) if freshness.slot_epoch != slot_epoch => {
                 failed("its slots are migrating".to_owned(), true)
             }
             Some((freshness, result)) if freshness.leads => {
-                Self { result, leader: Some(freshness.node), gap: None, is_migrating: false }
+                Self { result, leader: Some(freshness.node), gap: None, is_transient: false }
             }
+            // An error has no place for a gap, so nothing would tell the user that the replica may be behind.
+            Some((_, Err(Failure::Missing(missing)))) => Self {
+                result: Err(Failure::Unavailable(format!(
+                    "the leader of shard {shard} does not respond ({reason}), and another replica, which may be behind, says: {missing}"
+                ))),
+                ..failed(reason, true)
+            },
             Some((freshness, result)) => Self {
                 result,
                 leader: None,
                 gap: gap(Some(freshness.applied_at), reason),
-                is_migrating: false,
+                is_transient: false,
             },
             None => failed(reason, false),
         }
@@ -267,24 +274,24 @@ impl ClusterQuery {
             .ok_or_else(not_joined)
     }
 
-    /// Asks again while a migration is changing the slots of these shards. In the end, such a shard is a gap.
+    /// Asks again while a shard's failure is transient. In the end, such a shard is a gap.
     async fn ask_shards<T: DeserializeOwned>(
         &self,
         choose: impl Fn(&Topology) -> Vec<ShardId>,
         topic: ShardRequest,
     ) -> Vec<ShardResponse<T>> {
-        let deadline = Instant::now() + MIGRATION_TIMEOUT;
+        let deadline = Instant::now() + RETRY_FOR;
         loop {
             let topology = self.responder.cluster.topology();
             let asked = choose(&topology)
                 .into_iter()
                 .map(|shard| self.ask_shard(shard, topology.slot_epoch(shard), topic.clone()));
             let responses = join_all(asked).await;
-            if !responses.iter().any(|response| response.is_migrating) || Instant::now() >= deadline {
+            if !responses.iter().any(|response| response.is_transient) || Instant::now() >= deadline {
                 return responses;
             }
             drop(responses);
-            sleep(MIGRATION_POLL_INTERVAL).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -470,11 +477,25 @@ mod tests {
             let answers = vec![Ok((freshness, Ok(())))];
             let response = ShardResponse::best_of(ShardId::new(1), expected_epoch, answers);
             assert_eq!(
-                (response.result.is_ok(), !response.is_migrating),
+                (response.result.is_ok(), !response.is_transient),
                 (counts, counts),
                 "{expected_epoch} {reported}"
             );
             assert_eq!(response.gap.is_some_and(|gap| gap.as_of.is_none()), !counts);
+        }
+    }
+
+    #[test]
+    fn only_a_leader_can_say_that_a_key_is_missing() {
+        for leads in [true, false] {
+            let freshness = Freshness { leads, applied: 1, applied_at: 2, node: 3, slot_epoch: 0 };
+            let answers = vec![Ok((freshness, Err(Failure::Missing("no stream".to_owned()))))];
+            let response = ShardResponse::<()>::best_of(ShardId::new(1), 0, answers);
+            match response.result {
+                Err(Failure::Missing(_)) => assert!(leads && !response.is_transient),
+                Err(Failure::Unavailable(_)) => assert!(!leads && response.is_transient),
+                other => panic!("{other:?}"),
+            }
         }
     }
 }
