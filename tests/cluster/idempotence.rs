@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{JoinHandle, sleep, spawn};
 use std::time::{Duration, Instant};
 
+use rivermark_tests::cluster::{binary, expect_success};
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
 
@@ -137,6 +139,27 @@ fn a_retry_on_another_node_returns_the_same_id() {
         assert_eq!(numbers, (0..200).collect::<Vec<_>>(), "{key}");
         cluster.restart(victim);
     }
+}
+
+#[test]
+fn add_reports_a_repeated_entry_although_it_starts_without_a_leader() {
+    let mut cluster = Cluster::start(NODES, 1);
+    let address = format!("127.0.0.1:{}", cluster.start_router() + 2000);
+    let mut add = Command::new(binary());
+    add.args(["add", "sales", "item=desk", "--idempotent-id", "order-3", "--address", &address]);
+    assert_eq!(ask(&mut cluster.connect(0), "CONFIG SET stream-idmp-duration 3600"), ok());
+    // The only replica that runs when the command is repeated has missed the entry.
+    cluster.kill(0);
+    let id = expect_success(&add.output().expect("the binary runs"));
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.start_again(0);
+    let repeated = add.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
+    sleep(Duration::from_secs(2));
+    cluster.restart(1);
+    let output = repeated.wait_with_output().expect("it ends");
+    assert_eq!(expect_success(&output), id);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("not added again"), "{output:?}");
 }
 
 /// The value of a field in the reply to XINFO STREAM.

@@ -1,6 +1,6 @@
 //! `rivermark add`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ pub async fn run(client: &Client, arguments: &AddArguments) -> anyhow::Result<Ve
         name: format!("cli-{:016x}", rand::random::<u64>()),
         added: 0,
         copies: HashMap::new(),
-        last_before: last_id(client, arguments).await,
+        last_ids: BTreeMap::new(),
         repeated: 0,
         skipped: 0,
         destination: (arguments.stream.db, arguments.stream.name.clone()),
@@ -86,15 +86,28 @@ fn warn_of_likely_mistakes(AddArguments { stream, fields, .. }: &AddArguments) {
     }
 }
 
-/// XADD does not say whether it has added an entry or recognised it, but a recognised one has an earlier id.
-async fn last_id(client: &Client, AddArguments { stream, idempotent_id, .. }: &AddArguments) -> Option<Id> {
-    idempotent_id.as_ref()?;
-    let request = ListRequest::<StreamColumn> {
-        stream: Some(stream.name.clone()),
-        db: Some(stream.db),
-        ..ListRequest::default()
-    };
-    Some(client.ask::<Listing<StreamRow>>(&request.path()).await.ok()?.rows.pop()?.last_id)
+/// `None` if the stream does not exist, or the user may not list it.
+///
+/// # Errors
+/// [`Failure::Unavailable`] unless the leader has responded, because another replica may lack the latest entries.
+async fn last_id(client: &Client, (db, stream): &(u8, Text)) -> anyhow::Result<Option<Id>> {
+    let request =
+        ListRequest::<StreamColumn> { stream: Some(stream.clone()), db: Some(*db), ..ListRequest::default() };
+    match client.ask::<Listing<StreamRow>>(&request.path()).await {
+        Ok(listing) => match listing.gaps.first() {
+            Some(gap) => {
+                let reason = format!("the leader of shard {} does not respond: {}", gap.shard, gap.reason);
+                Err(Failure::Unavailable(reason).into())
+            }
+            None => Ok(listing.rows.first().map(|row| row.last_id)),
+        },
+        Err(error) if is_unavailable(&error) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+fn is_unavailable(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(Failure::Unavailable(_)))
 }
 
 struct Producer<'a> {
@@ -105,7 +118,9 @@ struct Producer<'a> {
     added: u64,
     /// With `--idempotent-id`: how often the input has had each entry, by its digest.
     copies: HashMap<u128, u64>,
-    last_before: Option<Id>,
+    /// With `--idempotent-id`: the last id of each stream before this run. XADD does not say whether it has added an entry or
+    /// recognised it, but a recognised one has no later id than this.
+    last_ids: BTreeMap<(u8, Text), Option<Id>>,
     repeated: u64,
     /// The saved entries of other streams.
     skipped: u64,
@@ -154,12 +169,8 @@ impl Producer<'_> {
         }
         let began = Instant::now();
         let replies = loop {
-            match send_all(self.client, self.destination.0, commands.clone()).await {
-                Err(error)
-                    if id.is_none()
-                        && began.elapsed() < RETRY_FOR
-                        && matches!(error.downcast_ref(), Some(Failure::Unavailable(_))) =>
-                {
+            match self.send(commands.clone()).await {
+                Err(error) if id.is_none() && began.elapsed() < RETRY_FOR && is_unavailable(&error) => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Err(error) if error.to_string().starts_with("WRONGTYPE") => {
@@ -173,11 +184,11 @@ impl Producer<'_> {
         };
         let mut refused = Vec::new();
         let mut reason = None;
+        let last_before = self.last_ids.get(&self.destination).copied().flatten();
         let last = self.added + replies.len() as u64;
         for (number, reply) in (self.added + 1..).zip(replies) {
             self.added += reply.count();
-            self.repeated +=
-                u64::from(matches!(reply, CommandReply::Added(id) if Some(id) <= self.last_before));
+            self.repeated += u64::from(matches!(reply, CommandReply::Added(id) if Some(id) <= last_before));
             match (reply, stream.format) {
                 (CommandReply::Added(id), ReportFormat::Json) => say!("{}", serde_json::json!({ "id": id })),
                 (CommandReply::Added(id), ReportFormat::Table) => say!("{id}"),
@@ -191,6 +202,13 @@ impl Producer<'_> {
         reason.map_or(Ok(()), |reason| {
             bail!("of the first {last} entries, all were added except {}: {reason}", refused.join(", "))
         })
+    }
+
+    async fn send(&mut self, commands: Vec<Vec<Text>>) -> anyhow::Result<Vec<CommandReply>> {
+        if self.arguments.idempotent_id.is_some() && !self.last_ids.contains_key(&self.destination) {
+            self.last_ids.insert(self.destination.clone(), last_id(self.client, &self.destination).await?);
+        }
+        send_all(self.client, self.destination.0, commands).await
     }
 
     fn xadd(&mut self, number: u64, fields: Fields) -> Vec<Text> {
