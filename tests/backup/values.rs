@@ -217,6 +217,19 @@ fn only_a_merge_changes_the_existing_stream_of_a_queue() {
     }
 }
 
+#[test]
+fn events_of_a_queue_that_cannot_be_merged_are_named_and_its_jobs_return() {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    add_job(&cluster, "bull:mail", "old");
+    operator.succeeds(&cluster, "backup file", "4 values");
+    send(&cluster, "FLUSHALL \n XADD bull:mail:events 1-1 event drained");
+    for line in ["restore file --merge --dry-run", "restore file --merge"] {
+        operator.succeeds(&cluster, line, "not merged: bull:mail:events");
+    }
+    assert_eq!(send(&cluster, "LLEN bull:mail:wait"), Reply::Integer(1));
+}
+
 const JOBS: i64 = 3000;
 
 /// Backs up a queue with so many jobs that a test can act during its restore.

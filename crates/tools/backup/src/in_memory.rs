@@ -22,8 +22,8 @@ use crate::remote::RemoteCluster;
 use crate::restore::existing::Mode;
 use crate::restore::job_queues::{QueueNames, QueueState};
 use crate::restore::loader::Loader;
-use crate::restore::merge::{merge, mode};
-use crate::restore::passes::restore_in_passes;
+use crate::restore::merge::merge;
+use crate::restore::passes::{RestoreKind, restore_in_passes};
 use crate::restore::queue_plan::plan_queues;
 use crate::restore::restored::Restored;
 use crate::restore::selection::Selection;
@@ -109,7 +109,7 @@ impl InMemoryBackup {
             &remote,
             &chain,
             &targets(&catalog, keys, prefix),
-            mode(is_dry_run),
+            if is_dry_run { MergeMode::DryRun } else { MergeMode::Whole },
             &Progress::new("merging", 0),
         )
         .await
@@ -135,7 +135,7 @@ impl InMemoryBackup {
         let merge_batch = async |batch: &[ListedStream], _: &mut Restored| {
             merge(&remote, &chain, &source.targets(batch), MergeMode::Whole, &progress).await.map(drop)
         };
-        restore_in_passes(&remote, &source, &mut queues, false, false, &progress, merge_batch).await?;
+        restore_in_passes(&remote, &source, &mut queues, RestoreKind::Merge, &progress, merge_batch).await?;
         Ok(!queues.counters(QueueState::LeftOut).is_empty())
     }
 

@@ -25,7 +25,7 @@ use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::scripts::AddLibraries;
 use rivermark_cluster::{Command, Setting, Topology};
-use rivermark_commands::command::{MergeMode, MergeResult};
+use rivermark_commands::command::MergeResult;
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
 use rivermark_types::{StreamKey, UnixMillis};
@@ -46,7 +46,7 @@ use crate::restore::existing::{Mode, first_existing};
 use crate::restore::job_queues::{JobQueues, QueueNames, may_be_counter};
 use crate::restore::loader::{Loader, find_progress};
 use crate::restore::merge_report::MergeReport;
-use crate::restore::passes::restore_in_passes;
+use crate::restore::passes::{RestoreKind, restore_in_passes};
 use crate::restore::queue_plan::{plan_queues, report_queues};
 use crate::restore::restored::Restored;
 use crate::restore::selection::{NO_RETENTION_ID, Selection};
@@ -146,8 +146,12 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     let mut queues = plan_queues(&remote, &source, names.into_inner()).await?;
     let selection_id = selection.id(latest.id());
     if arguments.merge {
-        let id = selection_id ^ if arguments.dry_run { DRY_RUN_ID } else { MERGE_ID };
-        return run_merge(&remote, &source, queues, merge::mode(arguments.dry_run), id, started).await;
+        let (kind, id) = if arguments.dry_run {
+            (RestoreKind::DryRun, DRY_RUN_ID)
+        } else {
+            (RestoreKind::Merge, MERGE_ID)
+        };
+        return run_merge(&remote, &source, queues, kind, selection_id ^ id, started).await;
     }
     let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
     let mode = match interrupted {
@@ -221,9 +225,8 @@ async fn load(
         }
         Ok(())
     };
-    let skips_existing = mode == Mode::SkipExisting;
     let restored =
-        restore_in_passes(remote, source, queues, skips_existing, false, &progress, load_batch).await?;
+        restore_in_passes(remote, source, queues, RestoreKind::Load(mode), &progress, load_batch).await?;
     ensure!(
         !has_modified,
         "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
@@ -236,7 +239,7 @@ async fn run_merge(
     remote: &RemoteCluster,
     source: &Source<'_>,
     mut queues: JobQueues,
-    mode: MergeMode,
+    kind: RestoreKind,
     id: u64,
     started: Instant,
 ) -> anyhow::Result<()> {
@@ -245,6 +248,7 @@ async fn run_merge(
     remote.prepare_merges(&[]).await?;
     remote.propose(&Command::BeginRestore(id)).await?;
     let progress = Progress::new("merging", source.bytes);
+    let mode = kind.merge_mode();
     let mut existing = MergeReport::default();
     let merge_batch = async |batch: &[ListedStream], restored: &mut Restored| {
         let targets = source.targets(batch);
@@ -258,8 +262,8 @@ async fn run_merge(
         }
         Ok(())
     };
-    let is_dry_run = mode == MergeMode::DryRun;
-    let restored = restore_in_passes(remote, source, &mut queues, false, is_dry_run, &progress, merge_batch)
+    let is_dry_run = kind == RestoreKind::DryRun;
+    let restored = restore_in_passes(remote, source, &mut queues, kind, &progress, merge_batch)
         .await
         .context(source.unfinished)?;
     drop(progress);

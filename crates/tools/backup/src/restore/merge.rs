@@ -42,10 +42,6 @@ pub(super) fn key_in_slot(key: &StreamKey, purpose: &str) -> StreamKey {
     StreamKey::new(key.database(), [prefix.as_bytes(), key.name()].concat().into())
 }
 
-pub(crate) fn mode(is_dry_run: bool) -> MergeMode {
-    if is_dry_run { MergeMode::DryRun } else { MergeMode::Whole }
-}
-
 /// Deletes keys that a restore has made for its own use.
 pub(super) async fn delete(remote: &RemoteCluster, targets: &[Target<'_>]) -> anyhow::Result<()> {
     let merges = targets.iter().map(|it| Merge { from: it.key.clone(), ..unloaded(it, MergeMode::Whole) });

@@ -2,32 +2,47 @@
 //! restore.
 
 use rivermark_commands::command::{MergeMode, MergeRefusal, MergeResult};
+use rivermark_output::say_err;
 use rivermark_types::versions;
 
 use crate::listing::ListedStream;
 use crate::loads::Target;
 use crate::progress::Progress;
 use crate::remote::RemoteCluster;
+use crate::report::stream_name;
 use crate::restore::existing::Mode;
 use crate::restore::job_queues::{JobQueues, Pass, QueueState};
 use crate::restore::loader::Loader;
-use crate::restore::merge::{delete, merge, merge_loaded, mode};
+use crate::restore::merge::{delete, merge, merge_loaded};
 use crate::restore::queue_plan::{OwnKey, own_keys};
 use crate::restore::restored::Restored;
 use crate::restore::source::Source;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RestoreKind {
+    Load(Mode),
+    Merge,
+    DryRun,
+}
+
+impl RestoreKind {
+    pub fn merge_mode(self) -> MergeMode {
+        if self == Self::DryRun { MergeMode::DryRun } else { MergeMode::Whole }
+    }
+}
+
 /// `restore_others` gets the keys that need no special care, a batch at a time, and counts those that it creates. With
-/// `skips_existing`, it also gets the streams of queues, because a merge would change those that exist.
+/// [`Mode::SkipExisting`], it also gets the streams of queues, because a merge would change those that exist.
 pub(crate) async fn restore_in_passes(
     remote: &RemoteCluster,
     source: &Source<'_>,
     queues: &mut JobQueues,
-    skips_existing: bool,
-    is_dry_run: bool,
+    kind: RestoreKind,
     progress: &Progress,
     mut restore_others: impl AsyncFnMut(&[ListedStream], &mut Restored) -> anyhow::Result<()>,
 ) -> anyhow::Result<Restored> {
-    let mut steps = Steps { remote, source, queues, is_dry_run, progress, restored: Restored::default() };
+    let skips_existing = kind == RestoreKind::Load(Mode::SkipExisting);
+    let mut steps = Steps { remote, source, queues, kind, progress, restored: Restored::default() };
     steps.claim().await?;
     for pass in Pass::ALL {
         for batch in source.batches() {
@@ -37,10 +52,10 @@ pub(crate) async fn restore_in_passes(
                 .into_iter()
                 .partition(|it| steps.queues.is_shared(it) && (it.is_value() || !skips_existing));
             restore_others(&others, &mut steps.restored).await?;
-            steps.merge(&shared, mode(is_dry_run)).await?;
+            steps.merge_shared(&shared).await?;
         }
     }
-    if is_dry_run {
+    if kind == RestoreKind::DryRun {
         let ids = [QueueState::Claimed, QueueState::Staged].map(|state| steps.queues.ids(state)).concat();
         steps.merge(&ids, MergeMode::DryRun).await?;
     } else {
@@ -54,7 +69,7 @@ struct Steps<'a> {
     remote: &'a RemoteCluster,
     source: &'a Source<'a>,
     queues: &'a mut JobQueues,
-    is_dry_run: bool,
+    kind: RestoreKind,
     progress: &'a Progress,
     restored: Restored,
 }
@@ -63,7 +78,7 @@ impl Steps<'_> {
     async fn claim(&mut self) -> anyhow::Result<()> {
         for state in [QueueState::Missing, QueueState::Equal] {
             let counters = self.queues.counters(state);
-            for (counter, result) in counters.iter().zip(self.merge(&counters, mode(self.is_dry_run)).await?)
+            for (counter, result) in counters.iter().zip(self.merge(&counters, self.kind.merge_mode()).await?)
             {
                 let next = match result {
                     MergeResult::Created => QueueState::Claimed,
@@ -74,8 +89,23 @@ impl Steps<'_> {
                 self.queues.set_state(counter, next);
             }
         }
-        if !self.is_dry_run {
+        if self.kind != RestoreKind::DryRun {
             self.load(OwnKey::Claim, &self.queues.counters(QueueState::Claimed)).await?;
+        }
+        Ok(())
+    }
+
+    /// A refusal does not fail the restore: these keys hold no jobs, and a second run would find that the queue has changed.
+    async fn merge_shared(&mut self, keys: &[ListedStream]) -> anyhow::Result<()> {
+        let results = self.merge(keys, self.kind.merge_mode()).await?;
+        for (target, result) in self.source.targets(keys).iter().zip(results) {
+            if matches!(result, MergeResult::Refused(_)) {
+                self.progress.clear();
+                say_err!(
+                    "not merged: {}, because the live key conflicts with the backup's. It holds no jobs",
+                    stream_name(&target.key)
+                );
+            }
         }
         Ok(())
     }
