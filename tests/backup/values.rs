@@ -211,8 +211,10 @@ fn only_a_merge_changes_the_existing_stream_of_a_queue() {
     }
     operator.succeeds(&cluster, "backup file", "6 values");
     send(&cluster, "XTRIM bull:mail:events MAXLEN 1");
-    for (line, length) in [("restore file --skip-existing", 1), ("restore file --merge", 3)] {
-        operator.succeeds(&cluster, line, "restored");
+    for (line, report, length) in
+        [("restore file --skip-existing", "skipped", 1), ("restore file --merge", "merged 2 entries", 3)]
+    {
+        operator.succeeds(&cluster, line, report);
         assert_eq!(send(&cluster, "XLEN bull:mail:events"), Reply::Integer(length), "{line}");
     }
 }
@@ -221,13 +223,43 @@ fn only_a_merge_changes_the_existing_stream_of_a_queue() {
 fn events_of_a_queue_that_cannot_be_merged_are_named_and_its_jobs_return() {
     let cluster = Cluster::start(1, 1);
     let operator = Operator::new();
-    add_job(&cluster, "bull:mail", "old");
-    operator.succeeds(&cluster, "backup file", "4 values");
-    send(&cluster, "FLUSHALL \n XADD bull:mail:events 1-1 event drained");
-    for line in ["restore file --merge --dry-run", "restore file --merge"] {
-        operator.succeeds(&cluster, line, "not merged: bull:mail:events");
+    for _ in 0..3 {
+        add_job(&cluster, "bull:mail", "old");
     }
-    assert_eq!(send(&cluster, "LLEN bull:mail:wait"), Reply::Integer(1));
+    operator.succeeds(&cluster, "backup file", "6 values");
+    for (ids, expected) in
+        [(&["1"][..], "bull:mail:events: it has other"), (&["1", "*"], "entries of bull:mail:events")]
+    {
+        send(&cluster, "FLUSHALL");
+        for id in ids {
+            send(&cluster, &format!("XADD bull:mail:events {id} event drained"));
+        }
+        for line in ["restore file --merge --dry-run", "restore file --merge"] {
+            operator.fails(&cluster, line, expected);
+        }
+        assert_eq!(send(&cluster, "LLEN bull:mail:wait"), Reply::Integer(3));
+    }
+}
+
+#[test]
+fn a_worker_that_is_woken_by_a_restore_finds_the_jobs() {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    add_job(&cluster, "bull:mail", "old");
+    send(&cluster, "ZADD bull:mail:marker 0 0");
+    operator.succeeds(&cluster, "backup file", "5 values");
+    for line in ["restore file", "restore file --merge", "restore file --skip-existing"] {
+        send(&cluster, "FLUSHALL");
+        std::thread::scope(|scope| {
+            let worker = scope.spawn(|| {
+                let commands = ["BZPOPMIN bull:mail:marker 60", "LLEN bull:mail:wait"];
+                let commands = commands.map(|line| line.split(' ').map(Vec::from).collect::<Vec<_>>());
+                cluster.connect(0).pipeline(&commands).expect("replies")
+            });
+            operator.succeeds(&cluster, line, "restored 5 values");
+            assert_eq!(worker.join().expect("it works")[1], Reply::Integer(1), "{line}");
+        });
+    }
 }
 
 const JOBS: i64 = 3000;

@@ -8,6 +8,7 @@
 //! 2. Restoring the counter claims the queue. From then on, new jobs have other ids than the old ones.
 //! 3. The data of the jobs is restored, and the lists and sorted sets with their ids are staged under other names (`passes.rs`).
 //! 4. Each staged key joins the one that clients may have created meanwhile. That consumes it, so no retry queues a job twice.
+//! 5. Restoring the marker wakes the workers.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -24,8 +25,10 @@ const META: &[u8] = b":meta";
 const EVENTS: &[u8] = b":events";
 /// The parents of unfinished flows wait in this key.
 const PARENTS: &[u8] = b":waiting-children";
+/// Idle workers block on this key. One that wakes and finds no job blocks again.
+const MARKER: &[u8] = b":marker";
 /// These collections hold no jobs, and even an idle worker changes them.
-const WITHOUT_JOBS: [&[u8]; 3] = [META, b":marker", b":stalled"];
+const WITHOUT_JOBS: [&[u8]; 2] = [META, b":stalled"];
 const METRICS: &[u8] = b":metrics:";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +52,7 @@ pub(crate) enum QueueState {
     Equal,
     /// This restore, or the run that it resumes, has made sure that the cluster has the backup's counter.
     Claimed,
-    /// Only the last step is left.
+    /// Only the last two steps are left.
     Staged,
     LeftOut,
 }
@@ -58,6 +61,7 @@ pub(crate) struct JobQueue {
     counter: ListedStream,
     /// The keys with ids, except those that the cluster has already.
     ids: Vec<ListedStream>,
+    marker: Option<ListedStream>,
     pub state: QueueState,
 }
 
@@ -136,7 +140,7 @@ impl JobQueues {
                 let counter = ListedStream { key: listed.key.detached(), ..listed };
                 queues.by_name.insert(
                     queue.detached(),
-                    JobQueue { counter, ids: Vec::new(), state: QueueState::Missing },
+                    JobQueue { counter, ids: Vec::new(), marker: None, state: QueueState::Missing },
                 );
             }
         }
@@ -144,12 +148,14 @@ impl JobQueues {
         for listed in catalog() {
             let listed = listed?;
             let Some((queue, role)) = queues.role_of(&listed) else { continue };
-            if role != Role::Other && is_selected(&listed.key) {
+            if matches!(role, Role::Counter | Role::Ids | Role::Data) && is_selected(&listed.key) {
                 selected.insert(queue.detached());
             }
-            if role == Role::Ids {
-                let ids = &mut queues.by_name.get_mut(&queue).expect("it was just found").ids;
-                ids.push(ListedStream { key: listed.key.detached(), ..listed });
+            let queue = queues.by_name.get_mut(&queue).expect("it was just found");
+            match role {
+                Role::Ids => queue.ids.push(ListedStream { key: listed.key.detached(), ..listed }),
+                Role::Marker => queue.marker = Some(ListedStream { key: listed.key.detached(), ..listed }),
+                Role::Counter | Role::Data | Role::Other => {}
             }
         }
         queues.by_name.retain(|queue, _| selected.contains(queue));
@@ -170,6 +176,11 @@ impl JobQueues {
         let mut ids: Vec<_> = queues.flat_map(|queue| &queue.ids).cloned().collect();
         ids.sort_by_key(|listed| !listed.key.name().ends_with(PARENTS));
         ids
+    }
+
+    pub fn markers(&self, state: QueueState) -> Vec<ListedStream> {
+        let queues = self.by_name.values().filter(|queue| queue.state == state);
+        queues.filter_map(|queue| queue.marker.clone()).collect()
     }
 
     pub fn must_be_compared(&self, listed: &ListedStream) -> bool {
@@ -222,6 +233,7 @@ impl JobQueues {
         let role = match listed.outline.value_type {
             _ if last_part == COUNTER => Role::Counter,
             None | Some(ValueType::String) => Role::Other,
+            Some(_) if last_part == MARKER => Role::Marker,
             Some(_) if WITHOUT_JOBS.contains(&last_part) || last_part.starts_with(METRICS) => Role::Other,
             Some(ValueType::List | ValueType::SortedSet) if !last_part[1..].contains(&b':') => Role::Ids,
             Some(_) => Role::Data,
@@ -237,6 +249,7 @@ enum Role {
     Ids,
     /// It belongs to one job.
     Data,
+    Marker,
     Other,
 }
 
@@ -330,6 +343,7 @@ mod tests {
             ("rq:queue:default", ValueType::List, Some(Pass::Lists)),
             ("rq:scheduled:default", ValueType::SortedSet, Some(Pass::Sets)),
             ("bull:mail:delayed", ValueType::SortedSet, None),
+            ("bull:mail:marker", ValueType::SortedSet, None),
         ] {
             assert_eq!(queues().pass_of(&value(name, value_type)), pass, "{name}");
         }

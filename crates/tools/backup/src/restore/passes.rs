@@ -31,8 +31,8 @@ impl RestoreKind {
     }
 }
 
-/// `restore_others` gets the keys that need no special care, a batch at a time, and counts those that it creates. With
-/// [`Mode::SkipExisting`], it also gets the streams of queues, because a merge would change those that exist.
+/// `restore_others` gets the keys that need no special care, a batch at a time, and counts those that it creates. It also gets
+/// the streams of queues, except in [`Mode::Exclusive`], where it would fail if a producer had created one meanwhile.
 pub(crate) async fn restore_in_passes(
     remote: &RemoteCluster,
     source: &Source<'_>,
@@ -41,7 +41,7 @@ pub(crate) async fn restore_in_passes(
     progress: &Progress,
     mut restore_others: impl AsyncFnMut(&[ListedStream], &mut Restored) -> anyhow::Result<()>,
 ) -> anyhow::Result<Restored> {
-    let skips_existing = kind == RestoreKind::Load(Mode::SkipExisting);
+    let is_exclusive = kind == RestoreKind::Load(Mode::Exclusive);
     let mut steps = Steps { remote, source, queues, kind, progress, restored: Restored::default() };
     steps.claim().await?;
     for pass in Pass::ALL {
@@ -50,14 +50,16 @@ pub(crate) async fn restore_in_passes(
             batch.retain(|listed| steps.queues.pass_of(listed) == Some(pass));
             let (shared, others): (Vec<_>, Vec<_>) = batch
                 .into_iter()
-                .partition(|it| steps.queues.is_shared(it) && (it.is_value() || !skips_existing));
+                .partition(|it| steps.queues.is_shared(it) && (it.is_value() || is_exclusive));
             restore_others(&others, &mut steps.restored).await?;
             steps.merge_shared(&shared).await?;
         }
     }
     if kind == RestoreKind::DryRun {
-        let ids = [QueueState::Claimed, QueueState::Staged].map(|state| steps.queues.ids(state)).concat();
-        steps.merge(&ids, MergeMode::DryRun).await?;
+        for state in [QueueState::Claimed, QueueState::Staged] {
+            steps.merge(&steps.queues.ids(state), MergeMode::DryRun).await?;
+            steps.merge_shared(&steps.queues.markers(state)).await?;
+        }
     } else {
         steps.stage().await?;
         steps.publish().await?;
@@ -95,16 +97,24 @@ impl Steps<'_> {
         Ok(())
     }
 
-    /// A refusal does not fail the restore: these keys hold no jobs, and a second run would find that the queue has changed.
+    /// A conflict does not fail the restore: these keys hold no jobs, and a second run would find that the queue has changed.
     async fn merge_shared(&mut self, keys: &[ListedStream]) -> anyhow::Result<()> {
         let results = self.merge(keys, self.kind.merge_mode()).await?;
         for (target, result) in self.source.targets(keys).iter().zip(results) {
-            if matches!(result, MergeResult::Refused(_)) {
-                self.progress.clear();
-                say_err!(
-                    "not merged: {}, because the live key conflicts with the backup's. It holds no jobs",
-                    stream_name(&target.key)
-                );
+            match result {
+                MergeResult::Created | MergeResult::Kept { .. } => {}
+                MergeResult::Merged(got)
+                    if got.entries + got.present >= target.listed.outline.totals.entries =>
+                {
+                    self.restored.add(target, self.source.policies);
+                }
+                MergeResult::Merged(_) | MergeResult::Refused(_) => {
+                    self.progress.clear();
+                    say_err!(
+                        "not completely restored: {}, because a client has written conflicting data to it. It holds no jobs",
+                        stream_name(&target.key)
+                    );
+                }
             }
         }
         Ok(())
@@ -147,6 +157,7 @@ impl Steps<'_> {
                 }
             }
         }
+        self.merge_shared(&self.queues.markers(QueueState::Staged)).await?;
         // A run that finds only the claim would stage the ids again, so the staged counter goes last.
         for (kind, keys) in
             [(OwnKey::Claim, &counters), (OwnKey::Staged, &all_ids), (OwnKey::Staged, &counters)]
