@@ -50,8 +50,10 @@ pub async fn run(client: &Client, arguments: &AddArguments) -> anyhow::Result<Ve
         producer.add(vec![fields::parse_words(&arguments.fields).map_err(anyhow::Error::msg)?]).await
     };
     if producer.repeated > 0 {
+        // The count misses delayed entries, and those that a concurrent run has added.
+        let bound = if producer.repeated < producer.added { "at least " } else { "" };
         say_err!(
-            "rivermark: not added again, because of --idempotent-id: {} of {}",
+            "rivermark: not added again, because of --idempotent-id: {bound}{} of {}",
             count(producer.repeated),
             count(producer.added)
         );

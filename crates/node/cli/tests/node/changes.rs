@@ -188,7 +188,7 @@ fn an_idempotent_load_can_be_repeated_and_extended() {
     shell
         .run("(echo n; seq 150; echo 7) > a.csv; rivermark add s --csv --file a.csv --idempotent-id x")
         .printed();
-    shell.run("sed '1a 999' a.csv | rivermark add s --csv --idempotent-id x").ends(0, "151 of 152");
+    shell.run("sed '1a 999' a.csv | rivermark add s --csv --idempotent-id x").ends(0, "at least 151 of 152");
     assert_eq!(shell.last_words("rivermark add s n=0 --idempotent-id first 2>/dev/null"), single);
     assert_eq!(shell.last_words("rivermark peek s --since 1h | wc -l"), "153");
     shell.run("rivermark add t --csv --file a.csv --id 5").ends(2, "leave --id out");
