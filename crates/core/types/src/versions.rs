@@ -5,11 +5,11 @@
 
 /// The protocol version of this release, which nodes report to each other. Raise it once for a release that has a new message,
 /// command or setting, or changes the digests of machines, and keep the former one in [`PREVIOUS`].
-pub const PROTOCOL_VERSION: u32 = 11;
+pub const PROTOCOL_VERSION: u32 = 12;
 /// The version of the previous release. A node serves no client below it, so only machines, which replay old logs, need to know
 /// the versions before it.
-pub const PREVIOUS: u32 = 10;
-pub const PREVIOUS_RELEASE: &str = "0.5.0";
+pub const PREVIOUS: u32 = 11;
+pub const PREVIOUS_RELEASE: &str = "0.6.0";
 
 /// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;
