@@ -2,6 +2,7 @@
 //! byte by byte with those of Redis.
 //!
 //! Grammar tests are tables with one line per case: `accept` for the meaning of a request, `refuse` for its error.
+//! A refusal that a script in `tests/scripts` specifies is not repeated here.
 
 mod check;
 mod damage;

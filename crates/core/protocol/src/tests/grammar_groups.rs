@@ -8,9 +8,7 @@ use rivermark_commands::query::{PendingRange, PendingSummary, XInfoConsumers, XI
 use rivermark_commands::{Command, Query};
 use rivermark_types::EntryId;
 
-use crate::tests::check::{
-    INVALID_ID, NOT_AN_INTEGER, SYNTAX, command, consumer, group, id, key, query, refuse,
-};
+use crate::tests::check::{INVALID_ID, NOT_AN_INTEGER, command, consumer, group, id, key, query, refuse};
 
 fn target() -> GroupRef {
     GroupRef { key: key("s"), group: group("g") }
@@ -45,7 +43,6 @@ fn xgroup_create() {
 
 #[test]
 fn xgroup_create_refusals() {
-    refuse("XGROUP CREATE s g", "ERR wrong number of arguments for 'xgroup|create' command");
     for id in ["-", "+", "x", "*", "(1"] {
         refuse(&format!("XGROUP CREATE s g {id} MKSTREAM"), INVALID_ID);
     }
@@ -53,8 +50,6 @@ fn xgroup_create_refusals() {
     refuse("XGROUP create s g $ FOO", tail);
     refuse("XGROUP create s g $ ENTRIESREAD", tail);
     refuse("XGROUP create s g $ MKSTREAM MKSTREAM MKSTREAM MKSTREAM", tail);
-    refuse("XGROUP CREATE s g $ ENTRIESREAD x", NOT_AN_INTEGER);
-    refuse("XGROUP CREATE s g $ ENTRIESREAD -2", "ERR value for ENTRIESREAD must be positive or -1");
 }
 
 #[test]
@@ -69,9 +64,6 @@ fn xgroup_setid() {
     check("5", XGroupSetId { start: GroupStart::After(id(5, 0)), ..set.clone() });
     check("$ ENTRIESREAD 9", XGroupSetId { entries_read: Some(9), ..set.clone() });
     check("$ ENTRIESREAD -1", set.clone());
-    refuse("XGROUP SETID s g", "ERR wrong number of arguments for 'xgroup|setid' command");
-    refuse("XGROUP SETID s g x", INVALID_ID);
-    refuse("XGROUP SETID s g $ ENTRIESREAD -2", "ERR value for ENTRIESREAD must be positive or -1");
     let tail = "ERR unknown subcommand or wrong number of arguments for 'SETID'. Try XGROUP HELP.";
     refuse("XGROUP SETID s g $ MKSTREAM", tail);
     refuse("XGROUP SETID s g $ ENTRIESREAD", tail);
@@ -83,22 +75,13 @@ fn xgroup_others() {
     command("XGROUP DESTROY s g", Command::XGroupDestroy(target()));
     command("xgroup createconsumer s g c", Command::XGroupCreateConsumer(member()));
     command("XGROUP DelConsumer s g c", Command::XGroupDelConsumer(member()));
-    refuse("XGROUP DESTROY s", "ERR wrong number of arguments for 'xgroup|destroy' command");
-    refuse("XGROUP DESTROY s g x", "ERR wrong number of arguments for 'xgroup|destroy' command");
-    refuse("XGROUP CREATECONSUMER s g", "ERR wrong number of arguments for 'xgroup|createconsumer' command");
-    refuse("XGROUP DELCONSUMER s g", "ERR wrong number of arguments for 'xgroup|delconsumer' command");
-    refuse("XGROUP HELP x", "ERR wrong number of arguments for 'xgroup|help' command");
     refuse("XGROUP FOO", "ERR unknown subcommand 'FOO'. Try XGROUP HELP.");
-    refuse("XGROUP", "ERR wrong number of arguments for 'xgroup' command");
 }
 
 #[test]
 fn xack() {
     let ids = vec![id(1, 1), id(2, 0), id(1, 1)];
     command("XACK s g 1-1 2 1-1", Command::XAck(XAck { target: target(), ids }));
-    refuse("XACK s g", "ERR wrong number of arguments for 'xack' command");
-    refuse("XACK s g 1-1 x", INVALID_ID);
-    refuse("XACK s g +", INVALID_ID);
 }
 
 #[test]
@@ -125,21 +108,7 @@ fn xpending() {
     check("IDLE 5 - + 10 c", PendingRange { min_idle_ms: 5, consumer: Some(consumer("c")), ..range.clone() });
     check("(1-1 (2-0 10", PendingRange { start: id(1, 2), end: id(1, u64::MAX), ..range.clone() });
     check("1 2 10", PendingRange { start: id(1, 0), end: id(2, u64::MAX), ..range.clone() });
-    refuse("XPENDING s", "ERR wrong number of arguments for 'xpending' command");
-    refuse("XPENDING s g -", SYNTAX);
-    refuse("XPENDING s g - +", SYNTAX);
-    refuse("XPENDING s g IDLE 5 - + 10 c x", SYNTAX);
-    refuse("XPENDING s g IDLE 5 - +", SYNTAX);
-    refuse("XPENDING s g IDLE x - + 10", NOT_AN_INTEGER);
     refuse("XPENDING s g x + y", NOT_AN_INTEGER);
-    refuse("XPENDING s g x + 10", INVALID_ID);
-    refuse("XPENDING s g - x 10", INVALID_ID);
-    refuse("XPENDING s g (- + 10", INVALID_ID);
-    refuse("XPENDING s g - (0-0 10", "ERR invalid end ID for the interval");
-    refuse(
-        "XPENDING s g (18446744073709551615-18446744073709551615 + 10",
-        "ERR invalid start ID for the interval",
-    );
 }
 
 #[test]
@@ -170,15 +139,7 @@ fn xclaim() {
     check("100 1-1 RETRYCOUNT -3", claim.clone());
     check("100 1-1 LASTID 9", XClaim { last_id: Some(id(9, 0)), ..claim.clone() });
     check("100 1-1 LASTID 9 LASTID 8-8", XClaim { last_id: Some(id(9, 0)), ..claim.clone() });
-    refuse("XCLAIM s g c 100", "ERR wrong number of arguments for 'xclaim' command");
-    refuse("XCLAIM s g c x 1-1", "ERR Invalid min-idle-time argument for XCLAIM");
-    refuse("XCLAIM s g c 0 x", "ERR Unrecognized XCLAIM option 'x'");
     refuse("XCLAIM s g c 0 1-1 FORCE 2-2", "ERR Unrecognized XCLAIM option '2-2'");
-    refuse("XCLAIM s g c 0 1-1 IDLE", "ERR Unrecognized XCLAIM option 'IDLE'");
-    refuse("XCLAIM s g c 0 1-1 IDLE x", "ERR Invalid IDLE option argument for XCLAIM");
-    refuse("XCLAIM s g c 0 1-1 TIME x", "ERR Invalid TIME option argument for XCLAIM");
-    refuse("XCLAIM s g c 0 1-1 RETRYCOUNT x", "ERR Invalid RETRYCOUNT option argument for XCLAIM");
-    refuse("XCLAIM s g c 0 1-1 LASTID x", INVALID_ID);
 }
 
 #[test]
@@ -200,18 +161,9 @@ fn xautoclaim() {
     check("100 (5-5", XAutoClaim { start: id(5, 6), ..claim.clone() });
     check("100 0 COUNT 1", XAutoClaim { count: 1, ..claim.clone() });
     check("100 0 justid count 7", XAutoClaim { count: 7, reply: ClaimReply::Ids, ..claim.clone() });
-    refuse("XAUTOCLAIM s g c 100", "ERR wrong number of arguments for 'xautoclaim' command");
-    refuse("XAUTOCLAIM s g c x 0", "ERR Invalid min-idle-time argument for XAUTOCLAIM");
-    refuse("XAUTOCLAIM s g c 0 x", INVALID_ID);
     for count in ["0", "-1", "x", "9223372036854775807"] {
         refuse(&format!("XAUTOCLAIM s g c 0 0 COUNT {count}"), "ERR COUNT must be > 0");
     }
-    refuse("XAUTOCLAIM s g c 0 0 COUNT", SYNTAX);
-    refuse("XAUTOCLAIM s g c 0 0 FORCE", SYNTAX);
-    refuse(
-        "XAUTOCLAIM s g c 0 (18446744073709551615-18446744073709551615",
-        "ERR invalid start ID for the interval",
-    );
 }
 
 #[test]
@@ -229,9 +181,5 @@ fn xinfo() {
     refuse("XINFO STREAM s FULL COUNT", tail);
     refuse("XINFO STREAM s FULL COUNT 1 2", tail);
     refuse("XINFO STREAM s FULL FOO 1", tail);
-    refuse("XINFO STREAM s FULL COUNT x", NOT_AN_INTEGER);
-    refuse("XINFO STREAM", "ERR wrong number of arguments for 'xinfo|stream' command");
-    refuse("XINFO GROUPS", "ERR wrong number of arguments for 'xinfo|groups' command");
-    refuse("XINFO CONSUMERS s", "ERR wrong number of arguments for 'xinfo|consumers' command");
     refuse("XINFO FOO s", "ERR unknown subcommand 'FOO'. Try XINFO HELP.");
 }

@@ -28,7 +28,6 @@ fn existence() {
         refuse(name, &format!("ERR wrong number of arguments for '{name}' command"));
     }
     refuse("OBJECT AGE a", "ERR unknown subcommand 'AGE'. Try OBJECT HELP.");
-    refuse("OBJECT ENCODING", "ERR wrong number of arguments for 'object|encoding' command");
 }
 
 #[test]
@@ -41,10 +40,6 @@ fn properties() {
     check("OBJECT FREQ a", Property::AccessFrequency);
     check("MEMORY USAGE a", Property::MemoryBytes);
     check("MEMORY USAGE a SAMPLES 0", Property::MemoryBytes);
-    refuse("MEMORY USAGE a SAMPLES -1", SYNTAX);
-    refuse("MEMORY USAGE a SAMPLES", SYNTAX);
-    refuse("MEMORY USAGE a SAMPLES x", NOT_AN_INTEGER);
-    refuse("MEMORY USAGE a FOO 1", SYNTAX);
     refuse("MEMORY FOO", "ERR unknown subcommand 'FOO'. Try MEMORY HELP.");
 }
 
@@ -60,13 +55,6 @@ fn rename_and_copy() {
     command("COPY a b", copy(key("b"), IfExists::Keep));
     command("copy a b replace", copy(key("b"), IfExists::Replace));
     command("COPY a a DB 3 REPLACE", copy(elsewhere("a"), IfExists::Replace));
-    refuse("COPY a a", "ERR source and destination objects are the same");
-    refuse("COPY a a DB 0", "ERR source and destination objects are the same");
-    refuse("COPY a b DB 16", "ERR DB index is out of range");
-    refuse("COPY a b DB -1", "ERR DB index is out of range");
-    refuse("COPY a b DB x", NOT_AN_INTEGER);
-    refuse("COPY a b DB", SYNTAX);
-    refuse("COPY a b FOO", SYNTAX);
 }
 
 #[test]
@@ -82,13 +70,8 @@ fn dump_and_restore() {
     check("5 x ABSTTL REPLACE", Some(Deadline::AtUnixMs(5)), IfExists::Replace);
     check("0 x ABSTTL IDLETIME 5", None, IfExists::Keep);
     check("0 x FREQ 255", None, IfExists::Keep);
-    refuse("RESTORE a -1 x", "ERR Invalid TTL value, must be >= 0");
-    refuse("RESTORE a x x", NOT_AN_INTEGER);
     refuse("RESTORE a x x FOO", SYNTAX);
-    refuse("RESTORE a 0 x IDLETIME -1", "ERR Invalid IDLETIME value, must be >= 0");
-    refuse("RESTORE a 0 x FREQ 256", "ERR Invalid FREQ value, must be >= 0 and <= 255");
     refuse("RESTORE a 0 x FREQ 1 IDLETIME 1", SYNTAX);
-    refuse("RESTORE a 0 x IDLETIME 1 FREQ 1", SYNTAX);
     refuse("RESTORE-ASKING a 0", "ERR wrong number of arguments for 'restore-asking' command");
 }
 
@@ -141,14 +124,8 @@ fn deadline_refusals() {
         refuse(&format!("{name} a x FOO"), "ERR Unsupported option FOO");
     }
     const NX: &str = "ERR NX and XX, GT or LT options at the same time are not compatible";
-    refuse("EXPIRE a 5 NX XX", NX);
-    refuse("EXPIRE a 5 NX GT", NX);
     refuse("EXPIRE a 5 LT NX", NX);
-    refuse("EXPIRE a 5 GT LT", "ERR GT and LT options at the same time are not compatible");
-    refuse("EXPIRE a 9223372036854775807", "ERR invalid expire time in 'expire' command");
-    refuse("EXPIRE a 9223372036854775", "ERR invalid expire time in 'expire' command");
     refuse("EXPIRE a -9223372036854776", "ERR invalid expire time in 'expire' command");
-    refuse("PEXPIRE a 9223372036854775807", "ERR invalid expire time in 'pexpire' command");
     refuse("EXPIREAT a 9223372036854776", "ERR invalid expire time in 'expireat' command");
 }
 
@@ -162,10 +139,7 @@ fn keyspaces() {
         accept(&format!("FLUSHDB{mode}"), Parsed::Command(Command::FlushDatabase(database)));
         accept(&format!("FLUSHALL{mode}"), Parsed::Command(Command::FlushAll));
     }
-    refuse("FLUSHALL FOO", SYNTAX);
     refuse("FLUSHDB SYNC ASYNC", SYNTAX);
-    refuse("KEYS", "ERR wrong number of arguments for 'keys' command");
-    refuse("DBSIZE a", "ERR wrong number of arguments for 'dbsize' command");
 }
 
 #[test]
@@ -189,13 +163,8 @@ fn scan() {
         "0 TYPE zset",
         ScanRequest { key_type: Some(KeyType::Value(ValueType::SortedSet)), ..scan.clone() },
     );
-    refuse("SCAN", "ERR wrong number of arguments for 'scan' command");
     for cursor in ["x", "1x", "18446744073709551616", "\"\"", "\" 1\""] {
         refuse(&format!("SCAN {cursor}"), "ERR invalid cursor");
     }
-    refuse("SCAN 0 COUNT 0", SYNTAX);
-    refuse("SCAN 0 COUNT -1", SYNTAX);
-    refuse("SCAN 0 COUNT x", NOT_AN_INTEGER);
-    refuse("SCAN 0 COUNT", SYNTAX);
     refuse("SCAN 0 FOO", SYNTAX);
 }

@@ -14,8 +14,6 @@ use crate::tests::check::{
 #[test]
 fn xlen() {
     query("XLEN s", Query::XLen(key("s")));
-    refuse("XLEN", "ERR wrong number of arguments for 'xlen' command");
-    refuse("XLEN s s", "ERR wrong number of arguments for 'xlen' command");
 }
 
 #[test]
@@ -36,18 +34,10 @@ fn ranges() {
     check("XRANGE s - + count 5 COUNT 6", EntryId::MIN, EntryId::MAX, Some(6), Forward);
     check("XRANGE s - + COUNT 0", EntryId::MIN, EntryId::MAX, Some(0), Forward);
     check("XRANGE s - + COUNT -5", EntryId::MIN, EntryId::MAX, Some(0), Forward);
-    refuse("XRANGE s -", "ERR wrong number of arguments for 'xrange' command");
-    refuse("XREVRANGE s +", "ERR wrong number of arguments for 'xrevrange' command");
     for bad in ["x", "(", "(-", "(+", "((1", "1-1-1", "$", ">"] {
         refuse(&format!("XRANGE s {bad} +"), INVALID_ID);
         refuse(&format!("XRANGE s - {bad}"), INVALID_ID);
     }
-    refuse("XRANGE s (18446744073709551615-18446744073709551615 +", "ERR invalid start ID for the interval");
-    refuse("XRANGE s - (0-0", "ERR invalid end ID for the interval");
-    refuse("XREVRANGE s (0-0 -", "ERR invalid end ID for the interval");
-    refuse("XRANGE s - + COUNT", SYNTAX);
-    refuse("XRANGE s - + FOO 1", SYNTAX);
-    refuse("XRANGE s - + COUNT x", NOT_AN_INTEGER);
 }
 
 const UNLIMITED: ReadBudget = ReadBudget::UNLIMITED;
@@ -110,25 +100,7 @@ fn xread() {
 
 #[test]
 fn xread_refusals() {
-    const UNBALANCED: &str =
-        "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.";
-    refuse("XREAD STREAMS s", "ERR wrong number of arguments for 'xread' command");
-    refuse("XREAD STREAMS a b 0", UNBALANCED);
-    refuse("XREAD COUNT 1 STREAMS s", UNBALANCED);
-    refuse("XREAD COUNT 1 STREAMS", SYNTAX);
     refuse("XREAD FOO 1 STREAMS s 0", SYNTAX);
-    refuse("XREAD COUNT 1 COUNT 2", SYNTAX);
-    refuse("XREAD COUNT x STREAMS s 0", NOT_AN_INTEGER);
-    refuse("XREAD STREAMS s x", INVALID_ID);
-    refuse("XREAD STREAMS s -", INVALID_ID);
-    refuse("XREAD BLOCK x STREAMS s 0", "ERR timeout is not an integer or out of range");
-    refuse("XREAD BLOCK 1.5 STREAMS s 0", "ERR timeout is not an integer or out of range");
-    refuse("XREAD BLOCK -1 STREAMS s 0", "ERR timeout is negative");
-    refuse("XREAD BLOCK 9223372036854775807 STREAMS s 0", "ERR timeout is out of range");
-    refuse(
-        "XREAD STREAMS s >",
-        "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
-    );
     for (option, operands) in [("GROUP", "g c"), ("NOACK", ""), ("CLAIM", "5")] {
         refuse(
             &format!("XREAD {option} {operands} STREAMS s 0"),
@@ -192,14 +164,9 @@ fn xreadgroup() {
 fn xreadgroup_refusals() {
     const UNBALANCED: &str =
         "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified.";
-    refuse("XREADGROUP GROUP g c STREAMS s", "ERR wrong number of arguments for 'xreadgroup' command");
-    refuse("XREADGROUP GROUP g c STREAMS s t >", UNBALANCED);
     refuse("XREADGROUP COUNT 1 STREAMS a b c", UNBALANCED);
     refuse("XREADGROUP COUNT 1 NOACK STREAMS s >", "ERR Missing GROUP option for XREADGROUP");
     refuse("XREADGROUP GROUP g c COUNT 1 NOACK", SYNTAX);
-    refuse("XREADGROUP GROUP g c FOO STREAMS s >", SYNTAX);
-    refuse("XREADGROUP GROUP g c STREAMS s x", INVALID_ID);
-    refuse("XREADGROUP GROUP g c BLOCK -1 STREAMS s >", "ERR timeout is negative");
     for id in ["$", "+"] {
         refuse(
             &format!("XREADGROUP GROUP g c STREAMS s {id}"),

@@ -11,9 +11,7 @@ use rivermark_commands::command::{
 use rivermark_commands::query::{PendingRange, Query, ReadFrom, XRange, XRangeByScore};
 use rivermark_types::{EntryId, Score};
 
-use crate::tests::check::{
-    INVALID_ID, NOT_AN_INTEGER, SYNTAX, command, consumer, group, id, key, parsed, query, refuse,
-};
+use crate::tests::check::{INVALID_ID, SYNTAX, command, consumer, group, id, key, parsed, query, refuse};
 
 /// 2026-02-09T00:00:00Z.
 const DAY: u64 = 1_770_595_200_000;
@@ -74,8 +72,6 @@ fn a_time_bound_covers_its_whole_interval() {
     check("- (2026-02-09", EntryId::MIN, id(DAY - 1, u64::MAX));
     check("(2026-02-09-3 (2026-02-09-5", id(DAY, 4), id(DAY, 4));
     check("2026-02-09 1770595200000", id(DAY, 0), id(DAY, u64::MAX));
-    refuse("XRANGE s - (1970-01-01", "ERR invalid end ID for the interval");
-    refuse("XRANGE s 1969-12-31 +", INVALID_ID);
     refuse("XRANGE s ((2026-02-09 +", INVALID_ID);
     refuse("XREVRANGE s 2026-02-09-x -", INVALID_ID);
 }
@@ -221,11 +217,7 @@ fn xrangebyscore() {
         refuse(&format!("XRANGEBYSCORE s \"{bad}\" 1"), NOT_A_FLOAT);
         refuse(&format!("XRANGEBYSCORE s 1 \"{bad}\""), NOT_A_FLOAT);
     }
-    refuse("XRANGEBYSCORE s 0", "ERR wrong number of arguments for 'xrangebyscore' command");
-    refuse("XRANGEBYSCORE s 0 1 BY", SYNTAX);
-    refuse("XRANGEBYSCORE s 0 1 COUNT", SYNTAX);
     refuse("XRANGEBYSCORE s 0 1 LIMIT 0 1", SYNTAX);
-    refuse("XRANGEBYSCORE s 0 1 COUNT x", NOT_AN_INTEGER);
 }
 
 #[test]

@@ -41,7 +41,6 @@ fn log_and_genpass() {
     acl("ACL LOG 3", AclCommand::Log(3));
     acl("ACL LOG -1", AclCommand::Log(0));
     acl("ACL LOG reset", AclCommand::LogReset);
-    refuse("ACL LOG x", NOT_AN_INTEGER);
     acl("ACL GENPASS", AclCommand::GeneratePassword(256));
     acl("ACL GENPASS 1", AclCommand::GeneratePassword(1));
     acl("ACL GENPASS 4096", AclCommand::GeneratePassword(4096));
