@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use bytes::Bytes;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
-use crate::codec::{wire_enum, wire_struct};
+use crate::codec::{DecodeError, Reader, WireValue, wire_enum, wire_struct};
 
 /// The code of a script or a library.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct Script {
 impl Script {
     const HASH_OF_NOTHING: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";
 
-    /// For a call to a leader that probably has the source.
+    /// Drops the source, for a call to a leader that probably has it.
     pub fn without_source(self) -> Self {
         Self { source: Bytes::new(), ..self }
     }
@@ -44,7 +44,7 @@ pub struct ScriptFlags {
 impl ScriptFlags {
     const NAMES: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-    /// `None` if there is no such flag.
+    /// Adds a flag. Returns `None` if there is no such flag.
     pub fn with(self, name: &str) -> Option<Self> {
         let bit = Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name))?;
         Some(Self { bits: self.bits | 1 << bit })
@@ -63,20 +63,32 @@ impl ScriptFlags {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ScriptLimits {
     /// CPU time.
     pub time_ms: u64,
     pub memory_bytes: u64,
 }
 
-/// How far a script's limits grow while it works through existing data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// How far a script's limits grow while it works through existing data. The default, which the calls in old logs have, extends nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Extension {
-    /// They are never below the base limits.
+    /// The highest limits. A cap below its base limit has no effect.
     pub caps: ScriptLimits,
-    /// Changes whenever an operator sets a limit at the client's node.
+    /// A number that changes whenever an operator sets a limit at the client's node.
     pub revision: u64,
+}
+
+/// Encodes the fields as an `Option`, which is their released format.
+impl WireValue for Extension {
+    fn encode(&self, out: &mut Vec<u8>) {
+        Some((self.caps, self.revision)).encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let fields: Option<(ScriptLimits, u64)> = WireValue::decode(reader)?;
+        Ok(fields.map_or_else(Self::default, |(caps, revision)| Self { caps, revision }))
+    }
 }
 
 /// Lets SCRIPT KILL end the script that another thread runs.
@@ -131,22 +143,22 @@ pub enum ScriptLimit {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptOutcome {
-    /// In the client's version of RESP.
+    /// The reply, in the client's version of RESP.
     pub reply: Bytes,
     pub report: ScriptReport,
 }
 
-/// What the router of a script has yet to publish, count and log.
+/// What the router of a script has yet to count and log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScriptReport {
-    /// Before cluster version 11, the router publishes the messages.
+    /// The messages in logs and snapshots from before `versions::LOGGED_MESSAGES`. It is empty in every new report.
     pub messages: Vec<Publish>,
-    /// From then on the leader does, and the reply waits until the message with this number is sent.
+    /// The number of the script's last message. The reply waits until the leader has sent that.
     pub last_message: Option<u64>,
     pub counts: Vec<CallCount>,
     /// The calls that were denied, and those for MONITOR, the slow log or the audit log.
     pub calls: Vec<TracedCall>,
-    /// From `redis.log`, each with its level.
+    /// The lines from `redis.log`, each with its level.
     pub log: Vec<(u8, Bytes)>,
     /// Two keys of different slots that the script has used.
     pub colocated: Option<(StreamKey, StreamKey)>,
@@ -173,7 +185,7 @@ pub struct CallCount {
 pub struct TracedCall {
     pub database: DatabaseIndex,
     pub words: Vec<Bytes>,
-    /// `None` if the user lacks the permission.
+    /// How long the call took, or `None` if the user lacks the permission.
     pub micros: Option<u64>,
     pub has_failed: bool,
 }
@@ -185,7 +197,6 @@ wire_enum! {
 wire_struct! {
     Script { hash, source }
     ScriptLimits { time_ms, memory_bytes }
-    Extension { caps, revision }
     ScriptOutcome { reply, report }
     ScriptReport { messages, counts, calls, log, last_message: extended, colocated }
     Publish { is_for_shard, channel, payload }

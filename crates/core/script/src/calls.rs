@@ -5,7 +5,7 @@ use rivermark_acl::{Denial, Permissions};
 use rivermark_commands::command::{ScriptCall, Step};
 use rivermark_commands::outcome::{KeyType, ScanPage};
 use rivermark_commands::query::Scan;
-use rivermark_commands::script::{CallCount, Publish, ScriptLimit, ScriptReport, TracedCall};
+use rivermark_commands::script::{CallCount, Publish, ScriptReport, TracedCall};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_lua::{Aborted, Allowance, Host};
 use rivermark_protocol::commands::parsed::{ConnectionCommand, KeyspaceScan, NodeCommand, ScanRequest};
@@ -16,7 +16,6 @@ use rivermark_protocol::{
 };
 use rivermark_request::{Authorised, Caller, Prepared};
 use rivermark_stream::scripts::{Abort, Earned, ScriptShard};
-use rivermark_types::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, KeyPosition, Random, StreamKey};
 
 use crate::Runner;
@@ -31,17 +30,16 @@ const ITEM_BYTES: usize = 64;
 pub(crate) struct Calls<'a, 's, 'c> {
     call: &'a ScriptCall,
     shard: &'a mut ScriptShard<'s, 'c>,
-    /// `None` if the user may do everything.
+    /// The user's permissions, or `None` if the user may do everything.
     permissions: Option<&'a Permissions>,
     runner: &'a Runner,
     /// A SELECT lasts until the script ends.
     database: DatabaseIndex,
     random: Random,
-    /// As in Redis, time stands still during a script.
+    /// The reply to TIME. As in Redis, time stands still during a script.
     time_us: Option<u64>,
     first_key: Option<StreamKey>,
     report: ScriptReport,
-    message_bytes: usize,
     traced_bytes: usize,
     abort: Option<Abort>,
 }
@@ -125,7 +123,6 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
             time_us: None,
             first_key: None,
             report: ScriptReport::default(),
-            message_bytes: 0,
             traced_bytes: 0,
             abort: None,
         };
@@ -216,7 +213,7 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         self.shard.execute(self.call, step).map_err(Failure::Abort)
     }
 
-    /// The copy of a stream may have a DEADLETTER that the user cannot write.
+    /// Refuses the COPY of a stream, which may have a DEADLETTER that the user cannot write.
     fn refuse_copy_of_stream(&mut self, parsed: &Parsed) -> Result<(), Failure> {
         if let Parsed::Command(Command::Copy(copy)) = parsed
             && self.apply(Step::Query(Query::KeyType(copy.from.clone())))?
@@ -229,7 +226,7 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         Ok(())
     }
 
-    /// The position in the result is a cursor, of the same kind as outside a script.
+    /// Runs SCAN. The position in the result is a cursor, of the same kind as outside a script.
     fn scan(&mut self, request: &ScanRequest) -> Result<ScanPage, Failure> {
         let cursor_of =
             |position: KeyPosition| KeyPosition::new(position.get() >> KeyPosition::BITS_OMITTED_IN_CURSOR);
@@ -267,7 +264,7 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         Ok(page)
     }
 
-    /// The commands that need no key.
+    /// Answers the commands that need no key.
     fn answer(&mut self, parsed: Parsed) -> Result<Frame, Failure> {
         Ok(match parsed {
             Parsed::Reply(frame) => frame,
@@ -292,18 +289,10 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         })
     }
 
-    /// The message is sent only once the script is committed, so the reply counts the subscribers that are known now.
+    /// Adds a message to the writes. It is sent only once the script is committed, so the reply counts the subscribers that are known now.
     fn publish(&mut self, message: Publish) -> Result<Frame, Failure> {
         let subscribers = self.runner.count_subscribers.get().map_or(0, |count| count(&message));
-        if self.call.extension.is_some() {
-            self.report.last_message = Some(self.shard.publish(message).map_err(Failure::Abort)?);
-        } else {
-            self.message_bytes += ITEM_BYTES + message.channel.len() + message.payload.len();
-            if self.message_bytes > SCRIPT_OUTPUT_BYTES_MAX {
-                return Err(Failure::Abort(ScriptLimit::Output.into()));
-            }
-            self.report.messages.push(message);
-        }
+        self.report.last_message = Some(self.shard.publish(message).map_err(Failure::Abort)?);
         Ok(Frame::Integer(subscribers.cast_signed()))
     }
 
@@ -329,7 +318,7 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         &mut counts[index]
     }
 
-    /// A script cannot hide a write from the audit log by filling the report. Its writes have a limit of their own.
+    /// Adds a call to the report. A script cannot hide a write from the audit log by filling that. Its writes have a limit of their own.
     fn trace(&mut self, spec: &CommandSpec, request: &Request, micros: Option<u64>, has_failed: bool) {
         if self.reserve_trace(ITEM_BYTES + request.len() + request.bytes_held())
             || spec.is_audited() && !has_failed

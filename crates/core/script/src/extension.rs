@@ -14,20 +14,20 @@ use rivermark_types::limits::{
     EXTENDED_OUTPUT_BYTES_MAX, EXTENSION_WITHHELD_MS, SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_OUTPUT_BYTES_MAX,
 };
 
-/// Several times what a build without optimisation takes for the smallest jobs. Time cannot be saved up, so a high rate does not
-/// prolong an endless loop.
+/// The time that a script earns: several times what a build without optimisation takes for the smallest jobs. Time cannot be saved up,
+/// so a high rate does not prolong an endless loop.
 const MICROS_PER_BYTE_OF_WORK: u64 = 5;
 
-/// What a script holds exists about this often at its leader: as the outcome of a read, as its reply, and in the interpreter.
+/// About how often what a script holds exists at its leader: as the outcome of a read, as its reply, and in the interpreter.
 const COPIES_OF_MEMORY: usize = 3;
-/// And its output: also in the machine's clone, as a command, as a batch and on its way to the followers.
+/// About how often its output exists: also in the machine's clone, as a command, as a batch and on its way to the followers.
 const COPIES_OF_OUTPUT: usize = 6;
 
-/// While memory or disk space is short, scripts may make their shard grow by this fraction of its size, or by the minimum. The reserves
-/// are a tenth of the machine's memory and more.
+/// The fraction of its size by which scripts may make their shard grow while memory or disk space is short, unless the minimum is more.
+/// The reserves are a tenth of the machine's memory and more.
 const SHORT_GROWTH_DIVISOR: usize = 32;
 const SHORT_GROWTH_BYTES_MIN: usize = 1 << 20;
-/// A shortage that no script has met for this long may be another one.
+/// How long a shortage is remembered after a script has met it. A later one may be another.
 const SHORTAGE_REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
 pub(crate) fn time_for(work_bytes: usize) -> Duration {
@@ -44,16 +44,12 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    /// `spare_bytes` is the memory that the machine has left.
-    pub fn new(
-        base: ScriptLimits,
-        extension: Option<Extension>,
-        is_withheld: bool,
-        spare_bytes: usize,
-    ) -> Self {
-        let Some(Extension { caps, .. }) = extension.filter(|_| !is_withheld) else {
+    /// Decides on the limits. `spare_bytes` is the memory that the machine has left.
+    pub fn new(base: ScriptLimits, caps: ScriptLimits, is_withheld: bool, spare_bytes: usize) -> Self {
+        if is_withheld {
             return Self { base, caps: base, output_bytes: SCRIPT_OUTPUT_BYTES_MAX, is_withheld };
-        };
+        }
+        let time_ms = caps.time_ms.max(base.time_ms);
         let memory_bytes =
             caps.memory_bytes.min((spare_bytes / COPIES_OF_MEMORY) as u64).max(base.memory_bytes);
         let output_bytes = if caps.memory_bytes < SCRIPT_MEMORY_BYTES_DEFAULT {
@@ -61,10 +57,10 @@ impl Grant {
         } else {
             (spare_bytes / COPIES_OF_OUTPUT).clamp(SCRIPT_OUTPUT_BYTES_MAX, EXTENDED_OUTPUT_BYTES_MAX)
         };
-        Self { base, caps: ScriptLimits { memory_bytes, ..caps }, output_bytes, is_withheld }
+        Self { base, caps: ScriptLimits { time_ms, memory_bytes }, output_bytes, is_withheld }
     }
 
-    /// The rejection for the client, and whether the script has wasted an extension. It had earned `memory_bytes` by then.
+    /// Returns the rejection for the client, and whether the script has wasted an extension. It had earned `memory_bytes` by then.
     pub fn judge(&self, rejection: Rejection, timer: Timer, memory_bytes: u64) -> (Rejection, bool) {
         let Rejection::ScriptExceeded(limit) = rejection else {
             return (rejection, timer.was_extended());
@@ -95,7 +91,7 @@ impl Grant {
 pub(crate) struct ScriptId {
     pub hash: Bytes,
     pub function: Option<Bytes>,
-    pub extension: Option<Extension>,
+    pub extension: Extension,
 }
 
 impl ScriptId {
@@ -103,7 +99,7 @@ impl ScriptId {
         Self { hash: call.script.hash.clone(), function: call.function.clone(), extension: call.extension }
     }
 
-    /// A copy that does not keep the call's batch in memory.
+    /// Returns a copy that does not keep the call's batch in memory.
     fn detached(&self) -> Self {
         let function = self.function.as_deref().map(Bytes::copy_from_slice);
         Self { hash: Bytes::copy_from_slice(&self.hash), function, extension: self.extension }
@@ -136,7 +132,7 @@ pub(crate) struct Shortage {
 }
 
 impl Shortage {
-    /// Must be called before each script.
+    /// Returns the size up to which the shard may grow during a shortage. Must be called before each script.
     pub fn stored_bytes_max(&mut self, is_short: bool, stored_bytes: usize, now: Duration) -> usize {
         let same = self.known.filter(|(_, met_at)| now < *met_at + SHORTAGE_REMEMBERED_FOR);
         let at_onset = same.map_or(stored_bytes, |(at_onset, _)| at_onset);

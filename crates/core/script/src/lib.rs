@@ -20,7 +20,7 @@ use bytes::Bytes;
 use rivermark_acl::Permissions;
 use rivermark_cluster::User;
 use rivermark_commands::command::ScriptCall;
-use rivermark_commands::script::{KillSwitch, Publish, Script, ScriptLimit, ScriptOutcome};
+use rivermark_commands::script::{KillSwitch, Publish, Script, ScriptOutcome};
 use rivermark_commands::{
     Batch, BlobResult, Blobs, Command, Outcome, Part, Rejection, ScriptRunner, StateMachine, Unreadable,
 };
@@ -36,7 +36,7 @@ use crate::extension::{Grant, ScriptId, Shortage, Withheld};
 pub use crate::refusal::{Cause, Refusal};
 pub use crate::sources::Sources;
 
-/// After this time no further script of a batch begins, so that the others get their replies.
+/// The time after which no further script of a batch begins, so that the others get their replies.
 const BATCH_TIME_TARGET: Duration = Duration::from_millis(100);
 
 const CACHED_USERS_MAX: usize = 256;
@@ -59,7 +59,7 @@ pub struct Runner {
 
 struct Worker {
     interpreter: Interpreter,
-    /// By their encoding.
+    /// The permissions of users, by their encoding.
     permissions: BTreeMap<Bytes, Permissions>,
 }
 
@@ -111,12 +111,12 @@ impl Runner {
         })
     }
 
-    /// For the reply to PUBLISH.
+    /// Sets the function that counts subscribers for the reply to PUBLISH.
     pub fn count_subscribers_with(&self, count: CountSubscribers) {
         self.count_subscribers.get_or_init(|| count);
     }
 
-    /// Limits are extended only as far as the machine's memory allows.
+    /// Sets the memory that the machine has left. Limits are extended only as far as that allows.
     pub fn set_spare_memory(&self, bytes: u64) {
         self.spare_bytes.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
     }
@@ -192,7 +192,7 @@ impl ShardRunner {
         // It may be a follower that is short of memory.
         let spare_bytes =
             if shortage == Some(Rejection::MemoryShort) { 0 } else { runner.spare_bytes.load(Relaxed) };
-        let grant = Grant::new(call.limits, call.extension, is_withheld, spare_bytes);
+        let grant = Grant::new(call.limits, call.extension.caps, is_withheld, spare_bytes);
         let mut known = self.shortage.lock().expect("no holder panics");
         shard.set_limits(SizeLimits {
             memory_bytes: (grant.base.memory_bytes as usize, grant.caps.memory_bytes as usize),
@@ -243,12 +243,7 @@ impl Interpret for BatchRun<'_> {
         let memory_bytes = shard.earned().memory_bytes as u64;
         self.last = Some(LastScript { id, first_key: call.keys.first().cloned(), grant, memory_bytes });
         if is_killed {
-            let known_to_router = if call.extension.is_some() {
-                Abort::Refused(Rejection::ScriptKilled)
-            } else {
-                ScriptLimit::Time.into()
-            };
-            return Err(known_to_router);
+            return Err(Abort::Refused(Rejection::ScriptKilled));
         }
         Ok(Outcome::Script(Box::new(ScriptOutcome { report: report?, reply: reply? })))
     }
@@ -285,7 +280,7 @@ fn reported(name: &[u8]) -> String {
     name[..name.len().min(REPORTED_NAME_BYTES_MAX)].escape_ascii().to_string()
 }
 
-/// A user whose rules this release does not know may do nothing.
+/// Decodes the permissions of a user, and caches them. A user whose rules this release does not know may do nothing.
 fn permissions_of<'a>(cache: &'a mut BTreeMap<Bytes, Permissions>, encoded: &[u8]) -> &'a Permissions {
     if !cache.contains_key(encoded) {
         if cache.len() >= CACHED_USERS_MAX {

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::AtomicU64;
 
+use rivermark_commands::codec::{Reader, WireValue};
 use rivermark_commands::command::{Bound, Caller};
-use rivermark_commands::script::{Extension, ScriptLimits};
+use rivermark_commands::script::{Extension, ScriptLimit, ScriptLimits};
 use rivermark_commands::{InFlight, NoBlobs, PartBuilder, PartOutcome, StateMachine};
 use rivermark_types::limits::EXTENSION_WITHHELD_MS;
 use rivermark_types::{SLOT_COUNT, SessionId, Slot, UnixMillis, versions};
@@ -22,7 +23,7 @@ struct Leader {
     runner: Arc<dyn ScriptRunner>,
     clock_us: Arc<AtomicU64>,
     kill_switch: Arc<KillSwitch>,
-    /// SCRIPT KILL arrives at this time.
+    /// The time at which SCRIPT KILL arrives.
     kill_at_us: Arc<AtomicU64>,
     refusals: Arc<Mutex<Vec<Refusal>>>,
 }
@@ -59,7 +60,7 @@ impl Leader {
         leader
     }
 
-    /// The payload that the leader proposes behind these.
+    /// Returns the payload that the leader proposes behind these.
     fn evaluate(&self, commands: &[Command], in_flight: &[&Bytes]) -> Bytes {
         let earlier: Vec<_> =
             in_flight.iter().map(|it| InFlight { payload: (*it).clone(), summary: None }).collect();
@@ -68,7 +69,7 @@ impl Leader {
         self.runner.evaluate(&*machine, &sent, &Unreadable::default(), &NoBlobs, &self.kill_switch).unwrap()
     }
 
-    /// `None` if the batch is void.
+    /// Applies a batch. Returns `None` if it is void.
     fn apply(&mut self, payload: &Bytes) -> Option<Vec<Outcome>> {
         match self.machine.try_apply(&Batch::decode(payload).unwrap(), &NoBlobs).unwrap().parts.remove(0) {
             PartOutcome::Applied(outcomes) => Some(outcomes),
@@ -90,7 +91,7 @@ impl Leader {
         last_line(self.commit(&[command]).remove(0))
     }
 
-    /// Also returns how many milliseconds the script has taken.
+    /// Runs a script, and also returns how many milliseconds it has taken.
     fn time(&mut self, source: &str) -> (Result<String, Rejection>, u64) {
         let began_us = self.clock_us.load(Relaxed);
         (self.run(source), (self.clock_us.load(Relaxed) - began_us) / 1000)
@@ -107,7 +108,7 @@ fn payload_of(commands: &[Command]) -> Bytes {
     Batch { stamp: UnixMillis::new(1000).into(), parts: vec![part.finish()] }.encode()
 }
 
-/// The source stands in for its hash.
+/// Builds a call, whose source stands in for its hash.
 fn call(source: &str) -> Command {
     let source = Bytes::from(format!("{source} "));
     Command::Script(Box::new(ScriptCall {
@@ -121,7 +122,7 @@ fn call(source: &str) -> Command {
         ignores_maxmemory: false,
         is_router_full: false,
         limits: BASE,
-        extension: Some(Extension { caps: CAPS, revision: 0 }),
+        extension: Extension { caps: CAPS, revision: 0 },
         seed: 0,
         caller: Caller::default(),
     }))
@@ -132,6 +133,23 @@ fn last_line(outcome: Outcome) -> Result<String, Rejection> {
         Outcome::Script(it) => Ok(String::from_utf8_lossy(&it.reply).lines().last().unwrap().to_owned()),
         Outcome::Rejected(rejection) => Err(rejection),
         other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_call_has_its_released_encoding_with_and_without_an_extension() {
+    let extended = Extension { caps: ScriptLimits { time_ms: 5, memory_bytes: 6 }, revision: 7 };
+    // The script, the extension, and the start of the other fields.
+    for (extension, expected) in [
+        (extended, &b"\x01 \x01 \x02\x01\x05\x06\x07\0\0\0\x01"[..]),
+        (Extension::default(), b"\x01 \x01 \0\0\0\x01"),
+    ] {
+        let Command::Script(mut call) = call("") else { panic!("not a script") };
+        call.extension = extension;
+        let mut encoded = Vec::new();
+        call.encode(&mut encoded);
+        assert!(encoded.starts_with(expected), "{encoded:?}");
+        assert_eq!(ScriptCall::decode(&mut Reader::new(&encoded.into())), Ok(*call));
     }
 }
 
@@ -171,8 +189,7 @@ fn a_script_that_has_wasted_an_extension_gets_none_for_ten_minutes_or_until_a_li
     assert!(is_extended(&mut leader));
     assert!(!is_extended(&mut leader));
     assert_eq!(leader.run(&source), Err(Rejection::ScriptExceededBase(ScriptLimit::Time)));
-    let revised =
-        leader.run_with(&source, |call| call.extension = Some(Extension { caps: CAPS, revision: 1 }));
+    let revised = leader.run_with(&source, |call| call.extension.revision = 1);
     assert_eq!(revised, Err(Rejection::ScriptExceeded(ScriptLimit::Time)));
     leader.clock_us.fetch_add(EXTENSION_WITHHELD_MS * 1000, Relaxed);
     assert!(is_extended(&mut leader));
@@ -181,16 +198,16 @@ fn a_script_that_has_wasted_an_extension_gets_none_for_ten_minutes_or_until_a_li
 }
 
 #[test]
-fn the_caps_end_an_extension_and_a_call_of_the_previous_release_has_none() {
+fn the_caps_end_an_extension_and_the_default_extends_nothing() {
     let mut leader = Leader::with_backlog(3000);
     let caps = ScriptLimits { time_ms: 200, memory_bytes: 2 << 20 };
     for (source, limit) in
         [(MOVE_ALL, ScriptLimit::Time), ("redis.call('LRANGE', 'due', 0, -1)", ScriptLimit::Memory)]
     {
-        let capped = leader.run_with(source, |call| call.extension = Some(Extension { caps, revision: 0 }));
+        let capped = leader.run_with(source, |call| call.extension.caps = caps);
         assert_eq!(capped, Err(Rejection::ScriptExceededCap(limit)));
         assert_eq!(
-            leader.run_with(source, |call| call.extension = None),
+            leader.run_with(source, |call| call.extension = Extension::default()),
             Err(Rejection::ScriptExceeded(limit))
         );
     }

@@ -27,7 +27,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use rivermark_cluster::Topology;
-use rivermark_commands::script::Publish;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::{Authentication, Frame, Output, ReplyError, RequestDecoder};
 use rivermark_raft::mutants::{self, Mutant};
@@ -70,7 +69,7 @@ const YIELD_BUDGET: usize = 1024;
 /// until it is answered.
 const READ_BYTES_MIN: usize = 512;
 const READ_BYTES_MAX: usize = 16 * 1024;
-/// Encoding and sending this many bytes takes about as long as decoding a request.
+/// How many bytes take about as long to encode and send as a request takes to decode.
 const BYTES_PER_WORK_UNIT: usize = 256;
 /// How much a connection encodes ahead of its socket. The rest stays in its mailbox, where subscribers share it.
 const MESSAGE_CHUNK_BYTES: usize = 32 * 1024;
@@ -114,12 +113,12 @@ pub struct Connection {
     output: Output,
     /// The output's share of `maxmemory-clients`.
     share: Share,
-    /// For the replies of the run that has not started.
+    /// The budget for the replies of the run that has not started.
     reserved: Option<Share>,
     /// The size of the last task's reply, which the next one may have too.
     last_task_bytes: usize,
     stall: Stall,
-    /// Dropped when the output is empty, which lets the first run fetch its next read batch.
+    /// A sender that is dropped when the output is empty, which lets the first run fetch its next read batch.
     until_drained: Option<oneshot::Sender<()>>,
     /// How much of its [`YIELD_BUDGET`] the connection has used.
     work: usize,
@@ -128,7 +127,7 @@ pub struct Connection {
     run: Run,
     /// The origin of the writes since the last one that failed.
     origin: Origin,
-    /// Kept for as long as requests wait that were received behind them.
+    /// The refused XADDs, kept for as long as requests wait that were received behind them.
     refused_adds: RefusedAdds,
     /// The request that was dispatched and must wait.
     held: Option<DispatchedRequest>,
@@ -147,7 +146,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// `input` holds the bytes that were already read from the client.
+    /// Creates a connection. `input` holds the bytes that were already read from the client.
     pub fn new(node: Arc<Node>, client: ClientRegistration, stream: ClientStream, input: BytesMut) -> Self {
         let state = connection::new_state(&node.access);
         let needed = if state.may_run_commands() { Authentication::Done } else { Authentication::Required };
@@ -215,7 +214,7 @@ impl Connection {
         }
     }
 
-    /// EXEC parses, plans and encodes all commands in one go, and later writes all replies.
+    /// Whether many commands are queued. EXEC parses, plans and encodes all commands in one go, and later writes all replies.
     fn has_long_transaction(&self) -> bool {
         self.state
             .transaction
@@ -593,10 +592,7 @@ impl Connection {
 
     fn finish(&mut self, mut answered: Completion) {
         if self.has_sent_script {
-            let messages = report::take(&self.node, &self.client, answered.outcomes_mut());
-            if !messages.is_empty() {
-                return self.publish_first(messages, answered);
-            }
+            report::take(&self.node, &self.client, answered.outcomes_mut());
         }
         let telemetry = &self.node.telemetry;
         let before = self.output.len();
@@ -639,14 +635,7 @@ impl Connection {
         }
     }
 
-    /// Publishes the messages of scripts before their replies, as routers do before cluster version 11.
-    fn publish_first(&mut self, messages: Vec<Publish>, answered: Completion) {
-        let pubsub = Arc::clone(&self.node.pubsub);
-        let publishing = tokio::spawn(async move { pubsub.publish(messages).await }.boxed());
-        self.in_flight.push_front(Box::pin(publishing.map(|_| answered)));
-    }
-
-    /// Later runs stay behind it, so runs are planned again one at a time, in order.
+    /// Plans a refused run again. Later runs stay behind it, so runs are planned again one at a time, in order.
     fn replan(&mut self, mut run: FinishedRun) {
         let node = Arc::clone(&self.node);
         let client = Arc::clone(&self.client);
@@ -681,7 +670,7 @@ impl Connection {
         self.output.is_empty() && !self.stream.holds_output()
     }
 
-    /// The socket events to wait for.
+    /// Returns the socket events to wait for.
     fn interest(&self) -> Option<Interest> {
         let wants_input = self.pipeline.wants_input(self.input.len(), self.output.len());
         match (wants_input, !self.is_written()) {
@@ -740,7 +729,7 @@ impl Connection {
         if waits { Event::End(CloseMode::Now) } else { Event::InputClosed }
     }
 
-    /// A client that dies with unread replies resets its connection instead of closing it.
+    /// Marks the client as gone. One that dies with unread replies resets its connection instead of closing it.
     fn socket_failed(&self) -> Event {
         self.client.set_gone();
         Event::End(CloseMode::Now)
@@ -905,7 +894,7 @@ impl Connection {
         true
     }
 
-    /// About how large the reply is, unless the task blocks first.
+    /// Estimates how large the reply is, unless the task blocks first.
     fn expected_bytes(&self, task: &Task) -> usize {
         let cluster = &self.node.cluster;
         let estimate = match task {

@@ -17,7 +17,7 @@ use rivermark_raft::check_upgrade_window;
 use rivermark_standby::messages::{self, PointRequest};
 use rivermark_stream::records_version;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
-use rivermark_types::{EntryId, ShardId, UnixMillis, versions};
+use rivermark_types::{EntryId, ShardId, UnixMillis};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::backup_server::{Backup, BackupServer};
 use tokio::sync::mpsc;
@@ -88,7 +88,6 @@ impl Service {
     }
 
     fn check_may_be_archived(&self) -> Result<(), Status> {
-        self.require(versions::POINTS)?;
         if self.raft.topology().borrow().standby().is_read_only() {
             return Err(Status::failed_precondition(
                 "the cluster is a standby, whose shards do not show one instant until it is promoted: archive its source",
@@ -244,7 +243,9 @@ impl Backup for Service {
         let report = request.into_inner();
         self.check_cluster(&report.cluster)?;
         // An archiver that runs must be able to report why it stores nothing.
-        if report.is_first { self.check_may_be_archived() } else { self.require(versions::POINTS) }?;
+        if report.is_first {
+            self.check_may_be_archived()?;
+        }
         let action =
             if report.is_first { Some("archive begin") } else { report.is_last.then_some("archive end") };
         let event = action.map(|action| AuditEvent::of_operator(address, action, &report.location));
@@ -277,7 +278,7 @@ impl Backup for Service {
     }
 }
 
-/// A thread that waits for a hung disk cannot say so. The caller then turns to the shard's next leader.
+/// Ends an export when the disk hangs, which the thread that waits for it cannot say. The caller then turns to the shard's next leader.
 async fn end_at_stall(raft: &RaftNode, out: mpsc::Sender<ExportResult>) {
     let watched = out.downgrade();
     drop(out);

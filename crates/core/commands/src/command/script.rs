@@ -12,9 +12,9 @@ use crate::script::{Extension, Script, ScriptLimits};
 /// EVAL, EVALSHA or FCALL, with everything that the leader needs to run it. No replica applies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptCall {
-    /// With an extension, it may lack its source. A leader that has not seen that source answers [`Rejection::SourceMissing`].
+    /// The code, which may lack its source. A leader that has not seen that source answers [`Rejection::SourceMissing`].
     pub script: Script,
-    /// Set if the script is a library.
+    /// The function to call, if the script is a library.
     pub function: Option<Bytes>,
     pub keys: Vec<StreamKey>,
     /// Chooses the shard of a script that declares no keys.
@@ -27,8 +27,7 @@ pub struct ScriptCall {
     /// Whether the client's node is at its own limit of memory.
     pub is_router_full: bool,
     pub limits: ScriptLimits,
-    /// `None` before cluster version 11. The leader then logs nothing for the call that the previous release does not know.
-    pub extension: Option<Extension>,
+    pub extension: Extension,
     pub seed: u64,
     pub caller: Caller,
 }
@@ -42,7 +41,7 @@ pub struct Caller {
     pub has_newer_fields: bool,
     /// The user's name and encoded permissions, unless the user may do everything.
     pub user: Option<(Bytes, Bytes)>,
-    /// Calls that take at least so many microseconds are reported with their arguments.
+    /// The duration from which a call is reported with its arguments.
     pub traced_micros: Option<u64>,
 }
 
@@ -63,7 +62,7 @@ pub struct PackedWrites {
 }
 
 impl PackedWrites {
-    /// Ends after the first error.
+    /// Decodes the writes, and ends after the first error.
     pub fn iter(&self) -> impl Iterator<Item = Result<Command, DecodeError>> {
         let mut reader = Some(Reader::new(&self.encoded));
         std::iter::from_fn(move || {
@@ -108,7 +107,7 @@ impl Command {
         }
     }
 
-    /// The command itself if it is a script, or the scripts among its steps.
+    /// Returns the command itself if it is a script, or the scripts among its steps.
     pub fn script_calls(&self) -> impl Iterator<Item = &ScriptCall> {
         let steps =
             if let Self::Transaction(transaction) = self { Some(transaction.commands()) } else { None };

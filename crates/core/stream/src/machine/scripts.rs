@@ -19,7 +19,7 @@ use rivermark_commands::{
     Batch, BlobResult, Blobs, Command, MissingBlob, Outcome, Part, Rejection, Unreadable,
 };
 use rivermark_types::SessionId;
-use rivermark_types::limits::{BATCH_BYTES_MAX, BATCH_BYTES_TARGET, EXTENDED_BATCH_BYTES_MAX};
+use rivermark_types::limits::{BATCH_BYTES_TARGET, EXTENDED_BATCH_BYTES_MAX};
 
 use self::shard::Recording;
 pub use self::shard::{Earned, ScriptShard, SizeLimits};
@@ -30,16 +30,18 @@ use crate::damage;
 use crate::machine::Machine;
 use crate::machine::decoded::DecodedBatch;
 
-/// Once the scripts of a batch have produced this much, the others wait for the next batch.
+/// The output of a batch from which its other scripts wait for the next batch.
 const OUTPUT_BYTES_TARGET: usize = 4 * BATCH_BYTES_TARGET;
 
 pub trait Interpret {
-    /// The scripts of a transaction are one command, and share the cap on their time.
+    /// Prepares for a command. The scripts of a transaction are one command, and share the cap on their time.
     ///
     /// # Errors
     /// The source of one of them is missing.
     fn begin_command(&mut self, command: &Command) -> Result<(), Abort>;
 
+    /// Runs one script.
+    ///
     /// # Errors
     /// The script has not finished, and nothing of it may be written.
     fn run(&mut self, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Result<Outcome, Abort>;
@@ -73,10 +75,10 @@ struct Evaluation<'a> {
     /// The session that may run a script although the batch has had its time, and those that have run one.
     favoured: Option<SessionId>,
     served: BTreeSet<SessionId>,
-    /// By the index of the command.
+    /// What the scripts did, by the index of the command.
     results: BTreeMap<usize, Evaluated>,
     output_bytes: usize,
-    /// Set when the clone has writes of a script that was aborted. The batch is then applied to a new one.
+    /// Whether the clone has writes of a script that was aborted. The batch is then applied to a new one.
     is_tainted: bool,
 }
 
@@ -89,27 +91,24 @@ impl Evaluation<'_> {
             return Ok(Outcome::Rejected(Rejection::Skipped));
         }
         let command = &self.decoded.commands[index];
-        let has_extension = command.script_calls().all(|call| call.extension.is_some());
-        let postponed = if has_extension { Rejection::Postponed } else { Rejection::Skipped };
         let is_first = self.results.is_empty();
         if !self.take_turn(self.session_of(index), is_first) {
-            return Ok(self.refuse(index, postponed));
+            return Ok(self.refuse(index, Rejection::Postponed));
         }
-        let mut recording = Recording::new(change, has_extension);
+        let mut recording = Recording::new(change);
         let begun = self.interpreter.begin_command(command);
         let result =
             begun.and_then(|()| recording.run(change, self.decoded.route(index), command, self.interpreter));
-        let entry_bytes_max = if has_extension { EXTENDED_BATCH_BYTES_MAX } else { BATCH_BYTES_MAX };
         let position = self.machine.position;
         let rejection = match result {
-            Ok(outcome) if self.fits(recording.output_bytes, entry_bytes_max) => {
+            Ok(outcome) if self.fits(recording.output_bytes) => {
                 self.output_bytes += recording.output_bytes;
                 let writes = recording.into_writes();
                 self.results.insert(index, Evaluated { position, writes, outcome: outcome.clone() });
                 return Ok(outcome);
             }
             Ok(_) if is_first => Rejection::ScriptExceeded(ScriptLimit::Output),
-            Ok(_) => postponed,
+            Ok(_) => Rejection::Postponed,
             Err(Abort::Refused(rejection)) => rejection,
             Err(Abort::Missing(missing)) => self.damage(missing, change.context.blobs)?,
         };
@@ -148,19 +147,19 @@ impl Evaluation<'_> {
     }
 
     /// Whether the log entry has room for more output.
-    fn fits(&self, bytes: usize, entry_bytes_max: usize) -> bool {
+    fn fits(&self, bytes: usize) -> bool {
         let sent: usize = self.decoded.batch.parts.iter().map(|part| part.commands.len()).sum();
-        if sent + self.output_bytes + bytes <= entry_bytes_max {
+        if sent + self.output_bytes + bytes <= EXTENDED_BATCH_BYTES_MAX {
             return true;
         }
         let mut others = Vec::new();
         for command in self.decoded.commands.iter().filter(|command| !command.has_script()) {
             encode_command(command, &mut others);
         }
-        others.len() + self.output_bytes + bytes <= entry_bytes_max
+        others.len() + self.output_bytes + bytes <= EXTENDED_BATCH_BYTES_MAX
     }
 
-    /// The answer for a script that needs an unreadable blob. It waits as long as a replica may still have that.
+    /// Returns the answer for a script that needs an unreadable blob. It waits as long as a replica may still have that.
     fn damage(&self, missing: MissingBlob, blobs: &dyn Blobs) -> BlobResult<Rejection> {
         let is_lost = self.unreadable.is_lost(missing)?;
         let neighbours = if is_lost { &self.unreadable.lost } else { &self.unreadable.suspected };
@@ -232,8 +231,8 @@ pub fn evaluate(
     Ok(Batch { stamp: batch.stamp, parts })
 }
 
-/// Only the applier can get a slot image, so a batch cannot have both scripts and an Attach. Whichever comes later is skipped, because
-/// that also skips the rest of its session.
+/// Skips either the scripts or the Attach of a batch that has both, because only the applier can get a slot image. Whichever comes later
+/// is skipped, because that also skips the rest of its session.
 fn separate_attach(machine: &Machine, batch: &Batch) -> Batch {
     let is_attach = |command: &Command| machine.missing_for(std::slice::from_ref(command)).is_some();
     let mut commands = batch.parts.iter().flat_map(Part::iter).flatten();

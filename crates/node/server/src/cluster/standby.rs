@@ -26,7 +26,6 @@ use rivermark_protocol::commands::parsed::StandbyRequest;
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_standby::messages::{self, CommitRequest, PointRequest};
-use rivermark_types::versions;
 use rivermark_types::{ShardId, Stamp, StreamKey, StreamUid, UnixMillis};
 use tokio::time::{Instant, sleep};
 
@@ -40,6 +39,8 @@ use crate::cluster::shards::Shards;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Runs a subcommand of XSTANDBY.
+///
 /// # Errors
 /// A shard has no leader, or the cluster's role does not allow the request.
 pub async fn execute(
@@ -75,21 +76,18 @@ pub async fn execute(
                 .map(|()| Frame::OK)
         }
         StandbyRequest::Point(request, patterns) => {
-            let mut request: PointRequest = open_request(cluster, &request).await?;
+            let mut request: PointRequest = open_request(&request)?;
             request.selection.patterns = patterns;
             reply(points::take(cluster, shards, request).await)
         }
         StandbyRequest::Read(request, patterns) => {
-            let mut request: ReadRequest = open_request(cluster, &request).await?;
+            let mut request: ReadRequest = open_request(&request)?;
             request.selection.patterns = patterns;
             reply(points::read(shards, request).await)
         }
-        StandbyRequest::Stage(request) => {
-            reply(staging::stage(shards, open_request(cluster, &request).await?).await)
-        }
+        StandbyRequest::Stage(request) => reply(staging::stage(shards, open_request(&request)?).await),
         StandbyRequest::Commit(request) => {
-            let CommitRequest { follower, point, time, lag_ms, completion, staged } =
-                open_request(cluster, &request).await?;
+            let CommitRequest { follower, point, time, lag_ms, completion, staged } = open_request(&request)?;
             let completion =
                 if completion.is_empty() { Vec::new() } else { messages::seal(&completion).into() };
             change(
@@ -123,17 +121,11 @@ pub async fn execute(
     }
 }
 
-/// This node may not have heard yet that the upgrade is finished.
-async fn open_request<T: WireValue>(cluster: &ClusterHandle, request: &Bytes) -> Result<T, ReplyError> {
-    if cluster.topology().version() < versions::POINTS
-        && cluster.current_topology().await?.version() < versions::POINTS
-    {
-        return Err(ReplyError::UpgradeIncomplete("run `rivermark cluster finish-upgrade`".into()));
-    }
+fn open_request<T: WireValue>(request: &Bytes) -> Result<T, ReplyError> {
     messages::open(request).ok_or(ReplyError::StandbyRequestDamaged)
 }
 
-/// The reply of XSTANDBY POINT, for an archiver.
+/// Returns the reply of XSTANDBY POINT, for an archiver.
 ///
 /// # Errors
 /// A shard has no leader.
@@ -145,7 +137,7 @@ pub async fn take_point(
     sealed(points::take(cluster, shards, request).await)
 }
 
-/// The reply of XSTANDBY READ, for an archiver.
+/// Returns the reply of XSTANDBY READ, for an archiver.
 ///
 /// # Errors
 /// The shard has no leader.
@@ -165,7 +157,7 @@ fn sealed<T: WireValue>(result: Result<T, Failure>) -> Result<Bytes, ReplyError>
     }))
 }
 
-/// `now` is from before the shards are asked, so the reply covers every write that was acknowledged by then.
+/// Lists the changes. `now` is from before the shards are asked, so the reply covers every write that was acknowledged by then.
 async fn changes(
     shards: &Shards,
     after: &BTreeMap<ShardId, (u64, Option<Stamp>)>,
@@ -316,7 +308,7 @@ async fn prepare_promotion(cluster: &ClusterHandle, shards: &Shards, epoch: u64)
     staging::stage_fragments(shards, epoch, point, StageMode::Unlimited, fragments).await.map(drop)
 }
 
-/// In a planned switch, the copy is to have all that was written before the promotion was asked for.
+/// Waits for the follower, so that in a planned switch the copy has all that was written before the promotion was asked for.
 async fn let_follower_catch_up(cluster: &ClusterHandle) -> Result<(), ReplyError> {
     // The age lacks the time that the report was on its way.
     const MARGIN: Duration = Duration::from_millis(500);

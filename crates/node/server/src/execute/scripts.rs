@@ -46,7 +46,7 @@ pub fn pending(
     Box::new(PendingScript { request, caller })
 }
 
-/// The code, if this node has it.
+/// Returns the code, if this node has it.
 ///
 /// # Errors
 /// Its first line is invalid.
@@ -61,6 +61,8 @@ pub fn known(node: &Node, topology: &Topology, code: &Code) -> Result<Option<Res
     }
 }
 
+/// Finds or caches the code, and builds the command for the shard's leader.
+///
 /// # Errors
 /// The code is unknown or invalid, may not run as it was called, or the cluster cannot tell.
 pub async fn resolve(node: &Node, pending: PendingScript) -> Result<Command, ReplyError> {
@@ -84,6 +86,8 @@ pub async fn resolve(node: &Node, pending: PendingScript) -> Result<Command, Rep
     command(node, pending, resolved)
 }
 
+/// Builds the command for the shard's leader.
+///
 /// # Errors
 /// As in Redis, code that declares flags and may write is refused at once by a read-only command, and by a full node.
 pub fn command(
@@ -103,7 +107,7 @@ pub fn command(
     let limits = manage::limits(node);
     let extension = manage::extension(node, limits);
     // A script that comes with its source may never come again, and its leader would first have to ask for it.
-    if extension.is_some() && !matches!(request.code, Code::Source(_)) {
+    if !matches!(request.code, Code::Source(_)) {
         node.shards.host.scripts.sources.remember(&script);
         script = script.without_source();
     }

@@ -16,7 +16,7 @@ use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_request::{Caller, Prepared};
 use rivermark_router::{colocated_keys, plan_transaction};
-use rivermark_types::{ShardId, versions};
+use rivermark_types::ShardId;
 
 use super::scripts;
 use crate::clients::Client;
@@ -35,6 +35,8 @@ pub fn queues(state: &ConnectionState, spec: &CommandSpec) -> bool {
     state.transaction.is_some() && !runs_anyway.contains(&spec.name)
 }
 
+/// Adds a command to the transaction.
+///
 /// # Errors
 /// The command is not allowed in a transaction, or the queue is full. The transaction can then not be executed.
 pub fn queue(
@@ -267,7 +269,7 @@ async fn add_scripts(
 /// Makes steps of the messages, if the transaction has one shard. They are then part of its commit. Otherwise they are published after it.
 fn add_messages(node: &Node, transaction: &mut Transaction, replies: &mut [QueuedReply]) {
     let topology = node.shards.topology();
-    if !has_messages(replies) || topology.version() < versions::LOGGED_MESSAGES {
+    if !has_messages(replies) {
         return;
     }
     if !transaction.has_script()
@@ -355,7 +357,7 @@ async fn run(node: &Node, client: &Client, mut prepared: PreparedTransaction) ->
     answer(replies, outcomes.into_iter())
 }
 
-/// The reply to a transaction that was applied, and whose commands about the node have run.
+/// Builds the reply to a transaction that was applied, and whose commands about the node have run.
 pub(crate) fn answer(replies: Vec<QueuedReply>, mut outcomes: impl Iterator<Item = Outcome>) -> Answer {
     let mut answers = Vec::with_capacity(replies.len());
     for (spec, protocol, shape, source) in replies {

@@ -8,7 +8,7 @@ use rivermark_cluster::Command;
 use rivermark_cluster::archive::ArchiveChange;
 use rivermark_commands::point::KeySummary;
 use rivermark_output::{human, say};
-use rivermark_types::versions;
+use rivermark_raft::check_upgrade_window;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::archiver::{Archiver, Options};
@@ -27,9 +27,9 @@ use crate::report::counted;
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
 const KEEP_DAYS_DEFAULT: u32 = 14;
-/// A chain of this size is restored within seconds.
+/// The size below which a chain needs no new base, because it is restored within seconds.
 const CHAIN_BYTES_MIN: u64 = 64 << 20;
-/// An archiver that runs reports at least twice in this time, even if a node hangs.
+/// How long a new archiver waits for another one's report. One that runs reports at least twice in this time, even if a node hangs.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(7);
 
 pub(crate) async fn follow(
@@ -50,7 +50,8 @@ pub(crate) async fn follow(
         takeover_after: TAKEOVER_AFTER,
         registration_timeout: Duration::from_secs(arguments.cluster.wait_seconds),
     };
-    let [mut interrupt, mut terminate] = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let mut signalled = async || {
         tokio::select! {
             _ = interrupt.recv() => {}
@@ -85,10 +86,8 @@ pub(crate) async fn forget(
     connecting: ConnectFuture<'_>,
 ) -> anyhow::Result<()> {
     let remote = RemoteCluster::connect(connecting, arguments).await?;
-    // Nodes of an earlier release would stop at the command, and such a cluster has no archive.
-    if remote.topology.version() >= versions::POINTS {
-        remote.propose(&Command::Archive(ArchiveChange::Forget)).await?;
-    }
+    check_upgrade_window(&remote.topology).map_err(anyhow::Error::msg)?;
+    remote.propose(&Command::Archive(ArchiveChange::Forget)).await?;
     say!(
         "the cluster reports no archive any more, unless an archiver is running or starts. The archive's files remain"
     );

@@ -13,16 +13,16 @@ use crate::bounds::contains;
 use crate::commands::{self, Change, transaction};
 use crate::{queries, sizes};
 
-/// Later writes are packed.
+/// How many writes stay decoded. Later ones are packed.
 const DECODED_WRITES_MAX: usize = 1024;
 
 /// The limits on sizes that the leader has set for a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeLimits {
-    /// The limit on memory grows from the first to the second as the script works through existing data.
+    /// The limit on memory, which grows from the first to the second as the script works through existing data.
     pub memory_bytes: (usize, usize),
     pub output_bytes: usize,
-    /// While a replica is short of memory or disk space, the script may not make the shard grow beyond this.
+    /// The size up to which the script may make the shard grow while a replica is short of memory or disk space.
     pub stored_bytes_when_short: usize,
 }
 
@@ -48,30 +48,26 @@ pub(super) struct Recording {
     packed: Vec<u8>,
     /// The encoded size of the writes and the outcomes.
     pub output_bytes: usize,
-    /// For measuring those.
+    /// A buffer for measuring those.
     scratch: Vec<u8>,
     /// What the shard stored before the first write.
     stored_bytes: usize,
     has_used_key: bool,
-    /// Whether the calls have an extension, and so all nodes know cluster version 11.
-    has_extension: bool,
     limits: SizeLimits,
     progress: Progress,
 }
 
 impl ScriptShard<'_, '_> {
-    /// The reply to TIME, in microseconds. All scripts of a batch have one stamp, but programs make ids from TIME. So each call of this
-    /// returns a later time than the one before it, also at a new leader.
+    /// Returns the reply to TIME, in microseconds. All scripts of a batch have one stamp, but programs make ids from TIME. So each
+    /// call of this returns a later time than the one before it, also at a new leader.
     pub fn next_time_us(&mut self) -> u64 {
         let micros = self.now().get().saturating_mul(1000).max(self.change.script_time_us.saturating_add(1));
         *self.change.script_time_us = micros;
-        if self.recording.has_extension {
-            self.recording.add_write(Command::ScriptTime(micros));
-        }
+        self.recording.add_write(Command::ScriptTime(micros));
         micros
     }
 
-    /// The cluster version, as far as the shard's log has recorded it.
+    /// Returns the cluster version, as far as the shard's log has recorded it.
     pub fn version(&self) -> u32 {
         self.change.version()
     }
@@ -80,7 +76,7 @@ impl ScriptShard<'_, '_> {
         self.change.memory_bytes()
     }
 
-    /// The rejection for writes that need memory, if a replica's machine is short of memory or disk space.
+    /// Returns the rejection for writes that need memory, if a replica's machine is short of memory or disk space.
     pub fn shortage(&self) -> Option<Rejection> {
         self.change.bounds.shortage(0, self.now())
     }
@@ -129,7 +125,7 @@ impl ScriptShard<'_, '_> {
         }
     }
 
-    /// Adds a message to the writes, and returns its number. The call must have an extension.
+    /// Adds a message to the writes, and returns its number.
     ///
     /// # Errors
     /// The output is too large.
@@ -156,7 +152,7 @@ impl ScriptShard<'_, '_> {
             .map_or(Ok(()), |shortage| Err(Abort::Refused(shortage)))
     }
 
-    /// A call without keys, such as KEYS, concerns all slots.
+    /// Checks that the shard has the call's slots. A call without keys, such as KEYS, concerns all slots.
     fn check_slots(&mut self, call: &ScriptCall, step: &Step) -> Result<(), Abort> {
         let bounds = &*self.change.bounds;
         let slots = if bounds.accept_any_key() { &call.initial_slots } else { &bounds.slots };
@@ -168,8 +164,7 @@ impl ScriptShard<'_, '_> {
                 let is_first = !self.recording.has_used_key && call.keys.is_empty();
                 let own = call.keys.first().or(call.routing_key.as_ref());
                 return Err(Abort::Refused(match own {
-                    // Only a node that extends scripts knows this rejection.
-                    Some(own) if !is_first && call.extension.is_some() => {
+                    Some(own) if !is_first => {
                         Rejection::ScriptUsesOtherShard(Box::new((own.detached(), key.detached())))
                     }
                     _ => Rejection::ScriptCrossesShards { first_key: is_first.then(|| key.detached()) },
@@ -225,7 +220,7 @@ impl ScriptShard<'_, '_> {
         outcome.map_err(Abort::Missing)
     }
 
-    /// The size of a key, or of the whole shard. A deleted entry keeps its memory until its block is removed, so entries count too.
+    /// Returns the size of a key, or of the whole shard. A deleted entry keeps its memory until its block is removed, so entries count too.
     fn size_of(&self, key: Option<&StreamKey>) -> usize {
         let Some(key) = key else { return self.stored_bytes() };
         self.change.keyspace.object(key).map_or(0, |object| {
@@ -236,7 +231,7 @@ impl ScriptShard<'_, '_> {
 }
 
 impl Recording {
-    pub fn new(change: &Change<'_>, has_extension: bool) -> Self {
+    pub fn new(change: &Change<'_>) -> Self {
         Self {
             writes: Vec::new(),
             packed: Vec::new(),
@@ -244,7 +239,6 @@ impl Recording {
             scratch: Vec::new(),
             stored_bytes: change.memory_bytes(),
             has_used_key: false,
-            has_extension,
             // A transaction may begin with other steps than scripts.
             limits: SizeLimits {
                 memory_bytes: (0, 0),
@@ -309,7 +303,7 @@ impl Recording {
         self.scratch.clear();
         encode_command(&command, &mut self.scratch);
         self.output_bytes += self.scratch.len();
-        if self.has_extension && self.writes.len() == DECODED_WRITES_MAX {
+        if self.writes.len() == DECODED_WRITES_MAX {
             self.packed.extend_from_slice(&self.scratch);
         } else {
             self.writes.push(command);
@@ -336,7 +330,7 @@ fn hash_of(key: Option<&StreamKey>) -> u64 {
     key.map_or(0, |key| key.position().get() ^ u64::from(key.database().get()))
 }
 
-/// About what the data in the outcome of a read counts in its key.
+/// Estimates what the data in the outcome of a read counts in its key.
 fn size_as_stored(outcome: &Outcome) -> usize {
     let members = match outcome {
         Outcome::Value(value) => value.members(),

@@ -19,7 +19,7 @@ use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::cluster::settings::shard_settings;
 use rivermark_server::cluster::shards::Shards;
 use rivermark_shards::poll;
-use rivermark_types::{ShardId, versions};
+use rivermark_types::ShardId;
 use tokio::time::{Instant, sleep, timeout};
 
 const LOG_TARGET: &str = "rivermark_server::node::coordinator::migrations";
@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long the first fence may hold up cross-shard work. It doubles with each consecutive abort, for slow clusters.
 const FENCE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const FENCE_TIMEOUT_MAX: Duration = Duration::from_secs(4);
-/// Enough for a leader to skip a node that does not respond.
+/// How long to wait for the source's messages: enough for a leader to skip a node that does not respond.
 const MESSAGES_TIMEOUT: Duration = Duration::from_secs(3);
 /// A router may learn this late that a shard is retired, and still get answers to all its retries.
 const TOPOLOGY_LAG_MAX: Duration = Duration::from_secs(2);
@@ -55,7 +55,7 @@ impl<'a> Driver<'a> {
         self.backoff.lock().until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// Never returns.
+    /// Runs the jobs of migrations. Never returns.
     pub(super) async fn run(&self) {
         let mut topologies = self.cluster.watch_topology();
         let _ = topologies.wait_for(|topology| topology.has_migrated()).await;
@@ -121,14 +121,10 @@ impl<'a> Driver<'a> {
             let began = Instant::now();
             self.propose(source, topology.detach_command(migration)).await?;
             tracing::debug!(target: LOG_TARGET, id, %source, "detached slots");
-            if topology.version() >= versions::LOGGED_MESSAGES {
-                // The target's messages must not overtake those of the source. Clients wait for the slots, so it does not wait long.
-                let _ = timeout(
-                    MESSAGES_TIMEOUT,
-                    self.shards.clients.query(source, [Query::Published(Vec::new())]),
-                )
-                .await;
-            }
+            // The target's messages must not overtake those of the source. Clients wait for the slots, so it does not wait long.
+            let _ =
+                timeout(MESSAGES_TIMEOUT, self.shards.clients.query(source, [Query::Published(Vec::new())]))
+                    .await;
             self.propose(target, topology.attach_command(migration)).await?;
             tracing::debug!(target: LOG_TARGET, id, %target, "attached slots");
             self.change(ClusterCommand::SwitchSlots(id)).await?;
@@ -211,7 +207,7 @@ fn retired(topology: &Topology) -> impl Iterator<Item = ShardId> {
     topology.stream_shards().filter(|shard| shard.is_retired()).map(|shard| shard.id).filter(is_free)
 }
 
-/// A recovered shard's survivor may lack the Detach or the Attach, so they are repeated until the migration ends.
+/// Whether a shard of the migration was recovered. Its survivor may lack the Detach or the Attach, so they are repeated until the end.
 fn has_recovered_shard(topology: &Topology, migration: &Migration) -> bool {
     migration.shards().into_iter().any(|shard| topology.recovery(shard).is_some())
 }
@@ -232,7 +228,7 @@ fn jobs_of(topology: &Topology, mut removable: Vec<ShardId>) -> impl Iterator<It
 struct Retirements(BTreeMap<ShardId, Instant>);
 
 impl Retirements {
-    /// The ids of the shards that have been retired for `linger`.
+    /// Returns the ids of the shards that have been retired for `linger`.
     fn due(
         &mut self,
         retired: impl Iterator<Item = ShardId>,

@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
 use rivermark_mux::Method;
-use rivermark_types::{NodeId, versions};
+use rivermark_types::NodeId;
 use rivermark_wire::peer::SubscriberCounts;
 use tokio::time::sleep;
 
 use super::local::Local;
 
-/// Changes are sent at most this often, so that many subscriptions share a message.
+/// The least time between two messages with changes, so that many subscriptions share a message.
 const SEND_INTERVAL: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -23,11 +23,6 @@ pub(super) async fn announce(local: &Local) {
     let mut called = BTreeSet::new();
     let mut calls = FuturesUnordered::new();
     local.subscribers.any().await;
-    _ = local
-        .cluster
-        .watch_topology()
-        .wait_for(|topology| topology.version() >= versions::LOGGED_MESSAGES)
-        .await;
     loop {
         let up = peers_up.borrow_and_update().clone();
         for node in up.into_iter().filter(|node| *node != local.cluster.id()) {
@@ -50,7 +45,7 @@ pub(super) async fn announce(local: &Local) {
     }
 }
 
-/// Returns when the call has ended.
+/// Sends the counts and their changes to one node, until the call ends.
 async fn announce_to(local: &Local, node: NodeId) -> Option<()> {
     let calls = local.connect(node).await?;
     let hello = SubscriberCounts { hello: local.hello(node), changed: Vec::new() };

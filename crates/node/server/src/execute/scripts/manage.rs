@@ -15,11 +15,12 @@ use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::offload;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::{LIBRARIES_BYTES_MAX, SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_MS_DEFAULT};
-use rivermark_types::versions;
 
 use crate::cluster::reply::{internal, invalid_script, reply_error};
 use crate::node::Node;
 
+/// Runs a subcommand.
+///
 /// # Errors
 /// The code or the payload is refused, or the metadata shard has no leader.
 pub async fn execute(node: &Node, command: ScriptCommand) -> Result<Frame, ReplyError> {
@@ -82,8 +83,9 @@ pub(super) fn limits(node: &Node) -> ScriptLimits {
     }
 }
 
-/// A limit below its default is a hard one. The packaged configuration spells out the defaults, so those cannot be.
-pub(super) fn extension(node: &Node, base: ScriptLimits) -> Option<Extension> {
+/// Returns how far the limits may grow. A limit below its default is a hard one. The packaged configuration spells out the defaults, so
+/// those cannot be.
+pub(super) fn extension(node: &Node, base: ScriptLimits) -> Extension {
     let cap = |base: u64, default, extended: u64| if base < default { base } else { extended.max(base) };
     let config = &node.config;
     let caps = ScriptLimits {
@@ -94,16 +96,12 @@ pub(super) fn extension(node: &Node, base: ScriptLimits) -> Option<Extension> {
             config.script_extended_max_memory.get(),
         ),
     };
-    (node.shards.version() >= versions::LONG_SCRIPTS)
-        .then(|| Extension { caps, revision: node.scripts.limits_revision() })
+    Extension { caps, revision: node.scripts.limits_revision() }
 }
 
-/// Any shard may run a long script, so it asks all leaders.
+/// Asks all leaders to kill their script, because any shard may run a long one.
 async fn kill(node: &Node) -> Result<Frame, ReplyError> {
     let topology = node.cluster.topology();
-    if topology.version() < versions::LONG_SCRIPTS {
-        return Err(ReplyError::NothingToKill);
-    }
     let asked = topology.slot_owners().map(|shard| node.shards.clients.query(shard.id, [Query::KillScript]));
     let answers = join_all(asked).await;
     if answers.iter().flatten().any(|outcomes| outcomes[..] == [Outcome::Integer(1)]) {
@@ -112,7 +110,7 @@ async fn kill(node: &Node) -> Result<Frame, ReplyError> {
     Err(answers.into_iter().find_map(Result::err).map_or(ReplyError::NothingToKill, reply_error))
 }
 
-/// Only a script that compiles is cached.
+/// Checks that a script compiles. No other is cached.
 pub(super) async fn check(node: &Node, script: &Script) -> Result<(), ReplyError> {
     interpret(node, script.clone(), Interpreter::check_script).await
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivermark_commands::script::{Publish, ScriptReport, TracedCall};
+use rivermark_commands::script::{ScriptReport, TracedCall};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::{resolve, table};
@@ -12,24 +12,15 @@ use crate::clients::access::{Context, audit};
 use crate::node::Node;
 use crate::telemetry::slow_log::SlowLogArgs;
 
-/// A script may call these only while its shard has all slots.
+/// The commands that a script may call only while its shard has all slots.
 const KEYSPACE_COMMANDS: [&str; 6] = ["KEYS", "SCAN", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL"];
 
-/// Takes the reports out of the outcomes of scripts, and returns the messages to publish.
-pub fn take<'a>(
-    node: &Node,
-    client: &Client,
-    outcomes: impl IntoIterator<Item = &'a mut Outcome>,
-) -> Vec<Publish> {
-    let mut messages = Vec::new();
+/// Takes the reports out of the outcomes of scripts, and records them.
+pub fn take<'a>(node: &Node, client: &Client, outcomes: impl IntoIterator<Item = &'a mut Outcome>) {
     for outcome in outcomes {
         let crossings = &node.telemetry.crossings;
         match outcome {
-            Outcome::Script(script) => {
-                let report = std::mem::take(&mut script.report);
-                record(node, client, &report);
-                messages.extend(report.messages);
-            }
+            Outcome::Script(script) => record(node, client, &std::mem::take(&mut script.report)),
             Outcome::Rejected(Rejection::ScriptUsesOtherShard(keys)) => {
                 crossings.record("eval", Some([keys.0.name(), keys.1.name()]));
             }
@@ -37,7 +28,6 @@ pub fn take<'a>(
             _ => {}
         }
     }
-    messages
 }
 
 fn record(node: &Node, client: &Client, report: &ScriptReport) {
