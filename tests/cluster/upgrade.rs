@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rivermark_tests::cluster::binary;
 use rivermark_tests::{Cluster, Connection, Reply};
-use rivermark_types::versions::{PREVIOUS, PROTOCOL_VERSION};
+use rivermark_types::versions::{PREVIOUS, PREVIOUS_RELEASE, PROTOCOL_VERSION};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -29,7 +29,7 @@ use rivermark_tests::releases::{Release, for_releases};
 /// Entries that each writer must add around the replacement of each node.
 const ENTRIES: u64 = 20;
 
-/// The directory that `RIVERMARK_RELEASES` names, or else the one that `cargo xtask releases` fills.
+/// Returns the directory that `RIVERMARK_RELEASES` names, or else the one that `cargo xtask releases` fills.
 fn builds_directory() -> PathBuf {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let target = variable("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
@@ -38,7 +38,7 @@ fn builds_directory() -> PathBuf {
     rivermark_tests::root().join(directory)
 }
 
-/// The executable of a release. A compressed one is unpacked into `scratch`.
+/// Returns the executable of a release. A compressed one is unpacked into `scratch`.
 fn executable(release: &Release, scratch: &Path) -> PathBuf {
     let plain = builds_directory().join(release.commit).join("rivermark");
     if plain.is_file() {
@@ -165,16 +165,20 @@ fn start_old_router_beside_database_rules(old: &Path) {
     cluster.wait_until("the router has stopped", |_| Connection::open(router).is_err());
 }
 
-/// Sends transactions over shards and renames a stream back and forth, until it is told to stop. Returns how many rounds it made.
+/// Sends transactions over shards and scripts, and renames a stream back and forth, until it is told to stop. Returns its number of rounds.
 fn work_across_shards(port: u16, is_over: &AtomicBool) -> i64 {
     let mut connection = Connection::open(port).expect("the node listens");
     let mut rounds = 0;
     while !is_over.load(Ordering::Relaxed) {
         let reply = exec(&mut connection, &["XADD {a}t * n 1".to_owned(), "XADD {b}t * n 1".to_owned()]);
         assert_eq!(reply.items().len(), 2, "{reply:?}");
-        for line in
-            ["RENAME {a}m {b}m", "XREADGROUP GROUP g c STREAMS {b}m 0", "RENAME {b}m {a}m", "DEL {a}x {b}x"]
-        {
+        for line in [
+            "RENAME {a}m {b}m",
+            "XREADGROUP GROUP g c STREAMS {b}m 0",
+            "RENAME {b}m {a}m",
+            "DEL {a}x {b}x",
+            "EVAL return(redis.call('XADD',KEYS[1],'*','n',1)) 1 {c}t",
+        ] {
             let reply = keys::run(&mut connection, line);
             assert!(!reply.is_error(), "{line}: {reply:?}");
         }
@@ -219,12 +223,12 @@ fn upgrade_with_an_old_router(old: &Path) {
         });
     }
     cluster.wait_until_healthy();
-    for key in ["{a}t", "{b}t"] {
+    for key in ["{a}t", "{b}t", "{c}t"] {
         assert_eq!(keys::run(&mut cluster.connect(0), &format!("XLEN {key}")), Reply::Integer(rounds));
     }
 }
 
-/// A cluster of a release whose nodes have since been replaced by another build.
+/// Starts a cluster of a release, and replaces its nodes by another build.
 fn upgraded(old: &Path, new: &Path) -> Cluster {
     let mut cluster = Cluster::start_build(old, 3, 1);
     replace_all(&mut cluster, new);

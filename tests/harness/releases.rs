@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::root;
 
 pub struct Release {
-    /// Also the name of its directory in `tests/released`.
+    /// The commit, which is also the name of its directory in `tests/released`.
     pub commit: &'static str,
     /// The newest version of the protocol between nodes that it supports.
     pub protocol_version: u32,
@@ -20,10 +20,11 @@ pub const RELEASES: &[Release] = &[
     Release { commit: "f92eeea", protocol_version: 8, has_backup: true },
     Release { commit: "61a2cf4", protocol_version: 9, has_backup: true },
     Release { commit: "496160b", protocol_version: 10, has_backup: true },
+    Release { commit: "1b19b6f", protocol_version: 11, has_backup: true },
 ];
 
 impl Release {
-    /// A file that was recorded from this release.
+    /// Returns the path of a file that was recorded from this release.
     pub fn fixture(&self, name: &str) -> PathBuf {
         fixtures().join(self.commit).join(name)
     }

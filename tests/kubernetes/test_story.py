@@ -14,8 +14,8 @@ from release import WAIT, Load, Release
 
 VALUES = ["shards=6", "backup.enabled=true", "backup.suspend=true"]
 BRIEFLY = ["--wait", "--timeout=5s"]
-# The commit of 0.3.0, whose chart has no goal file.
-EARLIER_RELEASE = "496160b"
+# The commit of the previous release.
+EARLIER_RELEASE = "1b19b6f"
 
 
 @pytest.fixture(scope="module")

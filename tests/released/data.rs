@@ -1,6 +1,7 @@
-//! The data directories, backups and DUMP payloads of earlier releases give the replies that were recorded
+//! The data directories, backups, archives and DUMP payloads of earlier releases give the replies that were recorded
 //! with them.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::process::Command;
 
@@ -9,6 +10,7 @@ use rivermark_tests::releases::{RELEASES, Release, fixtures, for_releases, run};
 use rivermark_tests::{Cluster, Reply, keys};
 use rivermark_types::versions::PROTOCOL_VERSION;
 use serde_json::Value;
+use tempfile::TempDir;
 
 use rivermark_tests::cluster::expect_success;
 
@@ -17,6 +19,8 @@ use rivermark_tests::cluster::expect_success;
 const MEMORY_USAGE: [(&str, i64); 2] = [("once", 2860), ("long", 452_479)];
 /// The data of a standby with one node and three shards, which has a complete copy of the recorded cluster.
 const STANDBY: &str = "standby.tar.zst";
+/// The directory `archive`, whose last point is the recorded cluster.
+const ARCHIVE: &str = "archive.tar.zst";
 
 fn decompressed(release: &Release, name: &str) -> impl std::io::Read {
     File::open(release.fixture(name)).and_then(zstd::Decoder::new).expect(name)
@@ -31,14 +35,15 @@ fn recording(release: &Release) -> Value {
     json(release, "expected.json.zst")
 }
 
-/// Neither a backup nor a standby has the cache of scripts.
+/// Returns the recording without EVALSHA, because no backup, archive or standby has the cache of scripts.
 fn recording_of_copy(release: &Release) -> Value {
     let mut recording = recording(release);
     recording["replies"].as_array_mut().expect("a list").retain(|pair| pair[0][0] != "EVALSHA");
     recording
 }
 
-/// A standby has settings and counters of its own, and gets deadlines as times to live. Its file has the replies that differ.
+/// Returns the recording with the replies in which the standby differs. It has settings of its own. One that was copied key by key
+/// also has its own counters, and got deadlines as times to live.
 fn recording_of_standby(release: &Release) -> Value {
     let mut recording = recording_of_copy(release);
     let replies = recording["replies"].as_array_mut().expect("a list");
@@ -66,7 +71,7 @@ fn is_same(reply: &Reply, expected: &Value) -> bool {
     }
 }
 
-/// A recorded reply as it reads more than a day later, when XINFO counts none of its idempotent ids.
+/// Returns a recorded reply as it reads more than a day later, when XINFO counts none of its idempotent ids.
 fn aged(recorded: &Value) -> Value {
     let mut aged = recorded.clone();
     for pair in aged.as_array_mut().into_iter().flat_map(|items| items.chunks_exact_mut(2)) {
@@ -150,10 +155,28 @@ fn backups_restore_and_give_the_recorded_replies() {
 }
 
 fn restore_backup(release: &Release) {
-    // Not the recorded number of shards: a backup must fit a cluster of any size.
+    assert_restores(release, &[release.fixture("all.backup").as_os_str()]);
+}
+
+#[test]
+fn archives_verify_restore_and_give_the_recorded_replies() {
+    for_releases(|release| release.fixture(ARCHIVE).exists(), restore_archive);
+}
+
+fn restore_archive(release: &Release) {
+    let scratch = TempDir::new().expect("a temporary directory");
+    tar::Archive::new(decompressed(release, ARCHIVE)).unpack(scratch.path()).expect("a tar file");
+    let archive = scratch.path().join("archive");
+    run(Command::new(binary()).args(["backup", "--verify"]).arg(&archive));
+    assert_restores(release, &["--archive".as_ref(), archive.as_os_str()]);
+}
+
+/// Runs `restore` with these arguments on a new cluster, and checks its replies.
+fn assert_restores(release: &Release, arguments: &[&OsStr]) {
+    // Not the recorded number of shards: a copy must fit a cluster of any size.
     let cluster = Cluster::start(3, 2);
     let address = format!("127.0.0.1:{}", cluster.http_port(0));
-    run(Command::new(binary()).args(["restore", "--address", &address]).arg(release.fixture("all.backup")));
+    run(Command::new(binary()).args(["restore", "--address", &address]).args(arguments));
     let recording = recording_of_copy(release);
     // The leaders of the shards take over the restored settings within a second.
     cluster.wait_until("the shards have the settings", |cluster| {
@@ -184,7 +207,7 @@ fn promote_standby(release: &Release) {
     assert!(!write(&cluster).is_error());
 }
 
-/// `cargo xtask releases` builds one release for each directory, so the table must not differ from them.
+/// Compares the table with the directories, because `cargo xtask releases` builds one release for each of those.
 #[test]
 fn the_table_matches_the_recorded_releases() {
     let entries = std::fs::read_dir(fixtures()).expect("tests/released exists");

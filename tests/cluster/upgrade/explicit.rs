@@ -21,6 +21,8 @@ fn stay_at_the_previous_version(old: &Path) {
         "XGROUP SETPOLICY s g FILTERPATH body.type=refund",
         "RPUSH jobs a b",
         "EVAL return(redis.call('LPOP','jobs')) 1 jobs",
+        "CONFIG SET script-cache-size 2mb",
+        "EVAL return({redis.call('TIME'),redis.call('PUBLISH','news','hello')}) 1 jobs",
     ] {
         ok(&mut cluster.connect(0), line);
     }

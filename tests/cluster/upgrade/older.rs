@@ -33,7 +33,7 @@ fn raise_without_one_node(old: &Path) {
     });
     assert_eq!(cluster.status(0)["cluster_version"], PREVIOUS);
     let mut connection = cluster.connect(0);
-    assert_shards_have_version_10(&mut connection);
+    assert_shards_have_version_11(&mut connection);
     ok(&mut connection, "XGROUP SETPOLICY jobs g ACKWAIT 100 MAXDELIVER 1 DEADLETTER dead");
     cluster.wait_until("both pending entries are dead letters", |_| {
         ok(&mut connection, "XLEN dead") == Reply::Integer(2)
@@ -56,16 +56,33 @@ fn raise_without_one_node(old: &Path) {
     crate::cluster::moves::assert_commands_wait_for_a_stream(&cluster);
 }
 
-/// Only from that version on does a full stream refuse a whole transaction. The tags are those of three shards.
-fn assert_shards_have_version_10(connection: &mut Connection) {
+/// Checks that a small set counts 92 bytes, as it does from that version on. The tags are those of three shards.
+fn assert_shards_have_version_11(connection: &mut Connection) {
     for tag in ["a", "b", "c"] {
-        ok(connection, &format!("XGROUP CREATE {{{tag}}}full g 0 MKSTREAM"));
-        ok(connection, &format!("XCFGSET {{{tag}}}full FULL-ERROR 1"));
-        let add = format!("XADD {{{tag}}}full MAXLEN 1 * f v");
-        let reply = exec(connection, &[add.clone(), add]);
-        assert!(is_error(&reply, "FULL"), "{tag}: {reply:?}");
-        ok(connection, &format!("DEL {{{tag}}}full"));
+        ok(connection, &format!("SADD {{{tag}}}set x y z"));
+        assert_eq!(ok(connection, &format!("MEMORY USAGE {{{tag}}}set")), Reply::Integer(92), "{tag}");
+        ok(connection, &format!("DEL {{{tag}}}set"));
     }
+}
+
+#[test]
+fn scripts_in_the_log_of_0_5_0_are_replayed_and_new_ones_publish() {
+    const SCRIPT: &str = "EVAL return({redis.call('TIME'),redis.call('INCR',KEYS[1]),redis.call('PUBLISH','news','hello')}) 1 runs";
+    let replay = |old: &Path| {
+        let mut cluster = Cluster::start_build(old, 3, 1);
+        for node in 0..3 {
+            ok(&mut cluster.connect(node), SCRIPT);
+        }
+        cluster.kill_all();
+        cluster.use_build(&binary());
+        cluster.restart_all();
+        let mut subscriber = cluster.connect(1);
+        ok(&mut subscriber, "SUBSCRIBE news");
+        assert_eq!(ok(&mut cluster.connect(0), SCRIPT).items()[1], Reply::Integer(4));
+        assert_eq!(subscriber.reply().expect("a message").items()[2].text().as_deref(), Some("hello"));
+        cluster.assert_replicas_agree();
+    };
+    for_builds(|release| release.protocol_version == 10, replay);
 }
 
 #[test]
@@ -121,7 +138,8 @@ fn assert_is_refused(cluster: &mut Cluster, own: &Path) {
         .expect("it runs");
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.code() == Some(1) && printed.contains("upgrade all nodes to 0.5.0 first"),
+        output.status.code() == Some(1)
+            && printed.contains(&format!("upgrade all nodes to {PREVIOUS_RELEASE} first")),
         "{output:?}"
     );
     assert_eq!(files_in(&directory), before);
@@ -129,7 +147,7 @@ fn assert_is_refused(cluster: &mut Cluster, own: &Path) {
     cluster.restart(2);
 }
 
-/// The checksum of each file, except for the lock and the cache, which hold no data.
+/// Returns the checksum of each file, except for the lock and the cache, which hold no data.
 fn files_in(directory: &Path) -> BTreeMap<PathBuf, u32> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(directory).expect("a directory") {
@@ -160,7 +178,7 @@ fn maxmemory_holds_as_many_entries_as_before_history() {
     for_builds(|release| release.protocol_version == 2, compare);
 }
 
-/// How many entries a new stream takes before `maxmemory` refuses one.
+/// Returns how many entries a new stream takes before `maxmemory` refuses one.
 fn entries_within_maxmemory(cluster: &Cluster) -> usize {
     let set = |limit: &str| {
         for node in 0..3 {

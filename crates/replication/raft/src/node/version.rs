@@ -23,10 +23,10 @@ use crate::node::options::NodeOptions;
 use crate::node::peers::node_info::upgrade_required_error;
 use crate::transport::Peers;
 
-/// A node that has run for this long has heard from every router.
+/// How long a node must run to have heard from every router.
 pub const ROUTERS_KNOWN_AFTER: Duration = Duration::from_millis(5500);
 
-/// The version of the previous release. A simulated node of an older release requires its own.
+/// Returns the version of the previous release. A simulated node of an older release requires its own.
 pub(crate) fn required(options: &NodeOptions) -> u32 {
     PREVIOUS.min(options.protocol_version)
 }
@@ -95,7 +95,8 @@ fn older_peer(answers: &[PeerVersions], own_version: u32) -> Option<&PeerVersion
     answers.iter().find(|peer| peer.supported < own_version)
 }
 
-/// A node that is down has `None`. What it reported before does not count, because it may be in the middle of a downgrade.
+/// Checks that all nodes and routers run this release. A node that is down has `None`. What it reported before does not count, because
+/// it may be in the middle of a downgrade.
 pub(crate) fn check_support(nodes: &BTreeMap<NodeId, Option<u32>>, routers: &[Router]) -> Result<(), String> {
     for (node, supported) in nodes {
         match supported {
@@ -138,17 +139,18 @@ mod tests {
 
     #[test]
     fn an_older_peer_stops_a_node_unless_the_cluster_has_risen() {
+        let older = PREVIOUS - 1;
         for (case, peers, is_stopped) in [
             ("nobody answers", &[][..], false),
-            ("all run this release", &[(11, 2), (11, 2)], false),
-            ("the first release reports no version", &[(11, 1), (0, 1)], true),
-            ("the upgrade to the previous release is unfinished", &[(10, 9)], true),
-            ("this node has missed the end of that upgrade", &[(10, 10)], false),
-            ("an older node has missed the rise", &[(11, 10), (9, 9)], false),
+            ("all run this release", &[(PROTOCOL_VERSION, 2), (PROTOCOL_VERSION, 2)], false),
+            ("the first release reports no version", &[(PROTOCOL_VERSION, 1), (0, 1)], true),
+            ("the upgrade to the previous release is unfinished", &[(PREVIOUS, older)], true),
+            ("this node has missed the end of that upgrade", &[(PREVIOUS, PREVIOUS)], false),
+            ("an older node has missed the rise", &[(PROTOCOL_VERSION, PREVIOUS), (older, older)], false),
         ] {
             let answer = |&(supported, cluster)| PeerVersions { node: NodeId::new(2), supported, cluster };
             let answers: Vec<_> = peers.iter().map(answer).collect();
-            assert_eq!(older_peer(&answers, 11).is_some(), is_stopped, "{case}");
+            assert_eq!(older_peer(&answers, PROTOCOL_VERSION).is_some(), is_stopped, "{case}");
         }
     }
 }
