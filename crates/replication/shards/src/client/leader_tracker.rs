@@ -117,7 +117,7 @@ impl LeaderTracker {
         });
     }
 
-    /// Resolves once the leader says that it is working on a script. One of the previous release does not understand the question.
+    /// Resolves once the leader says that it is working on a script.
     pub(crate) async fn leader_is_busy(self: Arc<Self>) {
         loop {
             sleep(BUSY_CHECK_INTERVAL).await;
@@ -130,7 +130,7 @@ impl LeaderTracker {
         }
     }
 
-    /// `silent` has not responded for a long time. Asks the other replicas who leads, and accepts the first answer that
+    /// Asks the other replicas who leads, because `silent` has not responded for a long time. Accepts the first answer that
     /// names another node.
     pub(crate) fn suspect(self: &Arc<Self>, silent: NodeId) -> BoxFuture<'static, ()> {
         let tracker = Arc::clone(self);
