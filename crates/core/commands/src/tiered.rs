@@ -105,7 +105,7 @@ pub trait Tiered {
     /// keeps it.
     fn offer_image(&mut self, _image: SlotImage) {}
 
-    /// Increases whenever the machine takes over blobs of another shard, with a slot image or a staged stream.
+    /// Increases whenever the machine takes over blobs of another shard, with a slot image or a provisional stream.
     fn last_attach(&self) -> u64 {
         0
     }
@@ -115,12 +115,12 @@ pub trait Tiered {
         migration
     }
 
-    /// The blobs of the stream that this attempt has staged, unless it is no longer staged.
-    fn staged_roots(&self, _attempt: u64) -> Option<Roots> {
+    /// The blobs of the stream that this attempt has attached, unless it is no longer provisional.
+    fn provisional_roots(&self, _attempt: u64) -> Option<Roots> {
         None
     }
 
-    /// The attempts whose staged streams a payload commits. The host must have their blobs first.
+    /// The attempts whose provisional streams a payload commits. The host must have their blobs first.
     fn committed_by(&self, _payload: &Bytes) -> Vec<u64> {
         Vec::new()
     }

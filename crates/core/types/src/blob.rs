@@ -31,5 +31,5 @@ pub struct Roots {
     pub tails: Vec<BlobRef>,
     pub sections: Vec<SectionRef>,
     /// The roots of streams whose files are still being linked from another shard. They must be kept, but need not be here yet.
-    pub staged: Vec<Roots>,
+    pub provisional: Vec<Roots>,
 }

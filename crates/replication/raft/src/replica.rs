@@ -573,10 +573,10 @@ impl Replica {
         self.history.pinned(|machine| read(downcast(machine)))
     }
 
-    /// Takes over the files of a staged stream from the sender's replica on this node. Returns true once a restart would find
+    /// Takes over the files of a provisional stream from the sender's replica on this node. Returns true once a restart would find
     /// them, and false if that cannot be done. It may wait indefinitely for either replica.
-    pub async fn link_staged(&self, sender: ShardId, attempt: u64) -> bool {
-        self.history.link_staged(sender, attempt).await
+    pub async fn link_provisional(&self, sender: ShardId, attempt: u64) -> bool {
+        self.history.link_provisional(sender, attempt).await
     }
 }
 

@@ -73,7 +73,7 @@ pub enum Mutant {
     NeverAmend,
     /// A replica keeps no second copy of the blobs that log entries have read.
     NoReplayCopies,
-    /// A replica says that it has the files of a staged stream without linking them.
+    /// A replica says that it has the files of a provisional stream without linking them.
     ConfirmBeforeLink,
     /// An erasure leaves the log alone.
     EraseOnlyHistory,

@@ -99,7 +99,7 @@ enum Purpose {
     Fill(NodeId),
     Repair,
     /// For a stream whose files the other replicas have linked.
-    Staged,
+    Provisional,
     /// A reader waits. The other blobs of the frame are probably damaged too.
     Read,
 }
@@ -166,19 +166,19 @@ impl<'a> Fetcher<'a> {
         Err("entries are damaged, and no other replica has sent them".to_owned())
     }
 
-    /// Must be called before a staged stream is committed. Blobs that no peer sends count as damage from then on.
+    /// Must be called before a provisional stream is committed. Blobs that no peer sends count as damage from then on.
     ///
     /// # Errors
     /// The replica is still starting, and would have to wait for its peers.
-    pub async fn complete_staged(&self, attempt: u64) -> io::Result<()> {
+    pub async fn complete_provisional(&self, attempt: u64) -> io::Result<()> {
         let is_linked = self.history.state.lock().linked.remove(&attempt);
         let Some(roots) =
-            self.history.cell.read(|machine| machine.staged_roots(attempt)).filter(|_| !is_linked)
+            self.history.cell.read(|machine| machine.provisional_roots(attempt)).filter(|_| !is_linked)
         else {
             return Ok(());
         };
         self.history.outlast_collection(attempt).await;
-        let fetching = self.history.stopping.run_until_cancelled(self.fetch_staged(roots)).await;
+        let fetching = self.history.stopping.run_until_cancelled(self.fetch_provisional(roots)).await;
         if fetching.ok_or(io::ErrorKind::Interrupted)? {
             return Ok(());
         }
@@ -192,8 +192,10 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Returns whether all blobs are here now.
-    async fn fetch_staged(&self, roots: Roots) -> bool {
-        self.complete(roots, BlobId::default(), Purpose::Staged).await.is_ok_and(|gaps| gaps.blobs.is_empty())
+    async fn fetch_provisional(&self, roots: Roots) -> bool {
+        self.complete(roots, BlobId::default(), Purpose::Provisional)
+            .await
+            .is_ok_and(|gaps| gaps.blobs.is_empty())
     }
 
     /// Fetches one blob that could not be read.
@@ -239,7 +241,7 @@ impl<'a> Fetcher<'a> {
                 Purpose::Fill(sender) if missing.is_empty() => {
                     drop(self.fetch_from(sender, Vec::new(), &mut BTreeSet::new(), purpose).await)
                 }
-                Purpose::Fill(_) | Purpose::Staged => {}
+                Purpose::Fill(_) | Purpose::Provisional => {}
                 _ => {
                     if let Some(blob) = missing.first() {
                         self.history.files.report_absent(*blob);

@@ -4,7 +4,7 @@
 //! * Every cold blob of the machine, and every blob of the latest snapshot, is in a durable file, unless that is damaged.
 //! * Only the roots of a durable snapshot decide what is garbage, because a restart replays from there.
 //! * A blob that a state does not need is not needed by any later one. So the files that serve a snapshot serve the machine too.
-//!   Only an Attach breaks this, as which a staged stream counts too: it brings blobs with any id. So whatever is known about "all blobs up to an id" holds only for
+//!   Only an Attach breaks this, as which a provisional stream counts too: it brings blobs with any id. So whatever is known about "all blobs up to an id" holds only for
 //!   states with the same [`Tiered::last_attach`].
 
 use std::collections::BTreeSet;
@@ -152,7 +152,7 @@ pub(crate) struct State {
     pub(crate) awaits_amendment: bool,
     /// A payload for the leader to propose.
     pub(crate) wanted_amendment: Option<Bytes>,
-    /// The staged streams whose files this process has linked.
+    /// The provisional streams whose files this process has linked.
     pub(crate) linked: BTreeSet<u64>,
     pub(crate) erasures: Erasures,
 }
@@ -270,8 +270,8 @@ impl ReplicaHistory {
             let known =
                 [state.snapshot.attach, state.applied_attach].into_iter().find(|at| at.id == last_attach);
             let attach = known.unwrap_or(LoggedAttach { id: last_attach, index });
-            // The blobs of a staged stream may be in no file here.
-            let last_blob = if roots.staged.is_empty() { roots.last_id } else { BlobId::default() };
+            // The blobs of a provisional stream may be in no file here.
+            let last_blob = if roots.provisional.is_empty() { roots.last_id } else { BlobId::default() };
             debug_assert!(
                 last_attach >= state.snapshot.attach.id,
                 "a later snapshot has every Attach of an earlier one"
@@ -673,7 +673,7 @@ impl ReplicaHistory {
         InheritedDamage { is_suspect, has_losses: state.lost != LostEntries::None }
     }
 
-    /// Records that the machine has applied an Attach. A staged stream brings no `damage`, nor files until they are linked.
+    /// Records that the machine has applied an Attach. A provisional stream brings no `damage`, nor files until they are linked.
     pub fn note_attached(&self, attach: LoggedAttach, damage: Option<InheritedDamage>) {
         self.expect_blobs_of(attach.id);
         let mut state = self.state.lock();
@@ -737,11 +737,11 @@ impl ReplicaHistory {
 
 /// Gets the blobs of a stream that moves here from another shard without being copied.
 ///
-/// Between the staging of the stream and its commit, each replica links the sender's files on its own node. A replica that was no
+/// Between attaching the stream and its commit, each replica links the sender's files on its own node. A replica that was no
 /// member then fetches the blobs from its peers when it comes to the commit.
 impl ReplicaHistory {
-    /// Links the files of a staged stream from the sender's replica on this node. Returns whether that has succeeded.
-    pub async fn link_staged(self: &Arc<Self>, sender: ShardId, attempt: u64) -> bool {
+    /// Links the files of a provisional stream from the sender's replica on this node. Returns whether that has succeeded.
+    pub async fn link_provisional(self: &Arc<Self>, sender: ShardId, attempt: u64) -> bool {
         let is_linked =
             self.stopping.run_until_cancelled(self.link(sender, attempt)).await.flatten().is_some();
         let mut state = self.state.lock();
@@ -753,7 +753,7 @@ impl ReplicaHistory {
 
     async fn link(self: &Arc<Self>, sender: ShardId, attempt: u64) -> Option<()> {
         self.await_machine(|machine| machine.last_attach() >= attempt).await?;
-        let roots = self.cell.read(|machine| machine.staged_roots(attempt))?;
+        let roots = self.cell.read(|machine| machine.provisional_roots(attempt))?;
         if self.state.lock().linked.contains(&attempt) || mutants::is_on(Mutant::ConfirmBeforeLink) {
             return Some(());
         }
@@ -768,7 +768,7 @@ impl ReplicaHistory {
         let lent = offload(move || own.can_link().then(|| lender.pin_blobs(roots, blocks_of)).flatten())
             .await
             .ok()??;
-        // Collections from before the staging would take the files for garbage, and so would those after a restart from an
+        // Collections from before the attempt would take the files for garbage, and so would those after a restart from an
         // older snapshot.
         while self.snapshot().attach.id < attempt {
             sleep(SNAPSHOT_POLL_INTERVAL).await;

@@ -23,7 +23,7 @@ pub struct Marker {
 }
 
 impl Marker {
-    /// Leaves out the blobs up to `after`, and those of staged streams.
+    /// Leaves out the blobs up to `after`, and those of provisional streams.
     pub fn new(roots: Roots, after: BlobId, blocks_of: BlocksOf) -> Self {
         let Roots { tails: mut roots, mut sections, .. } = roots;
         roots.extend(sections.iter().map(|section| section.blob));

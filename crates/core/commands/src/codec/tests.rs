@@ -349,7 +349,7 @@ fn outbox_command() -> impl Strategy<Value = OutboxCommand> {
             proptest::sample::select(vec![
                 OutboxCommand::BeginFollowerMove { shard_pair, moved: moved.clone(), memory, follower: 7 },
                 OutboxCommand::BeginMove { shard_pair, moved, memory },
-                OutboxCommand::StageStream { message_id, records: bytes.clone() },
+                OutboxCommand::AttachStream { message_id, records: bytes.clone() },
                 OutboxCommand::CommitStream { message_id, attempt: index },
                 OutboxCommand::Deliver { message_id, message: reserve, via },
                 OutboxCommand::Deliver { message_id, message: InboxMessage::Part(bytes.clone()), via },

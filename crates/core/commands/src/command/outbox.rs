@@ -48,10 +48,10 @@ pub enum OutboxCommand {
     ReceivePiece { message_id: MessageId, index: u64, piece: Bytes, if_exists: IfExists },
     /// For the receiver: takes a stream that only refers to the sender's blobs, and keeps it from clients. The outcome is the
     /// number of this attempt; `Nil` if the stream is already arriving in pieces; or that of the move, if it has ended. A piece
-    /// replaces a staged stream.
-    StageStream { message_id: MessageId, records: Bytes },
-    /// For the receiver, once all its replicas have linked the files of a staged stream: stores it. The outcome is that of the
-    /// move, or `Nil` if this attempt is no longer staged.
+    /// replaces a provisional stream.
+    AttachStream { message_id: MessageId, records: Bytes },
+    /// For the receiver, once all its replicas have linked the files of a provisional stream: stores it. The outcome is that of the
+    /// move, or `Nil` if the stream of this attempt is no longer provisional.
     CommitStream { message_id: MessageId, attempt: u64 },
     /// For the sender: the message was delivered. A renamed stream that was rejected gets its key back.
     Acknowledge { message_id: MessageId, rejection: Option<Rejection> },
@@ -144,7 +144,7 @@ wire_enum! {
         10 => Expedite(shard_pair),
         11 => Lease { shard, id, scope },
         12 => Release { shard, id },
-        13 => StageStream { message_id, records },
+        13 => AttachStream { message_id, records },
         14 => CommitStream { message_id, attempt },
         15 => Resume(resume),
         16 => BeginFollowerMove { shard_pair, moved, memory, follower },

@@ -299,7 +299,7 @@ impl OutboxCommand {
             Self::Decide { message_id: id, .. } => Keyless, Named, id.shard_pair.from, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
             Self::Receive { message_id: id, .. } => Keyless, Named, id.shard_pair.to, OUTBOX, ALLOW_OOM, Exempt;
             Self::ReceivePiece { message_id: id, .. } => Keyless, Named, id.shard_pair.to, OUTBOX, ALLOW_OOM, Exempt;
-            Self::StageStream { message_id: id, .. } => Keyless, Named, id.shard_pair.to, ACCOUNTS, ALLOW_OOM, Exempt;
+            Self::AttachStream { message_id: id, .. } => Keyless, Named, id.shard_pair.to, ACCOUNTS, ALLOW_OOM, Exempt;
             Self::CommitStream { message_id: id, .. } => Keyless, Named, id.shard_pair.to, ACCOUNTS, ALLOW_OOM, Exempt;
             Self::Acknowledge { message_id: id, .. } => Keyless, Named, id.shard_pair.from, OUTBOX, ALLOW_OOM, Exempt;
         }

@@ -52,8 +52,8 @@ table! {
             receiver::receive_piece(change, *id, *index, piece, *if_exists),
             delivery_steps(view, None) + steps_of_records(piece.len()),
             accesses.is_unknown |= view.cross_shard.inbox.arriving.contains_key(id) || !view.cross_shard.held.is_empty();
-        OutboxCommand::StageStream { message_id, records } =>
-            Ok(receiver::stage(change, *message_id, records)), steps_of_bytes(records.len()), ();
+        OutboxCommand::AttachStream { message_id, records } =>
+            Ok(receiver::attach(change, *message_id, records)), steps_of_bytes(records.len()), ();
         // The stream is cold, and what has waited for its key may read it.
         OutboxCommand::CommitStream { message_id, attempt } =>
             receiver::commit(change, *message_id, *attempt), delivery_steps(view, None), accesses.is_unknown = true;

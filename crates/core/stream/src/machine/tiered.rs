@@ -130,8 +130,12 @@ impl Tiered for Machine {
 
     fn roots(&self) -> Roots {
         let leaving = self.cross_shard.outbox.streams().filter_map(|leaving| leaving.object.stream());
-        let arriving =
-            self.cross_shard.inbox.arriving.iter().filter(|(id, _)| !self.sharing.staged.contains_key(id));
+        let arriving = self
+            .cross_shard
+            .inbox
+            .arriving
+            .iter()
+            .filter(|(id, _)| !self.sharing.provisional.contains_key(id));
         let arriving = arriving.filter_map(|(_, arriving)| arriving.object.as_ref()?.1.stream());
         let kept = self.own_and_detached().chain(self.cross_shard.staged_streams());
         let streams = kept.map(|(_, stream)| stream).chain(leaving).chain(arriving);
@@ -143,7 +147,12 @@ impl Tiered for Machine {
             } else {
                 self.last_blob()
             },
-            staged: self.sharing.staged.values().filter_map(|attempt| self.staged_roots(*attempt)).collect(),
+            provisional: self
+                .sharing
+                .provisional
+                .values()
+                .filter_map(|attempt| self.provisional_roots(*attempt))
+                .collect(),
             ..roots_of(streams.take_while(|_| self.version.has_history()))
         }
     }
@@ -168,20 +177,20 @@ impl Tiered for Machine {
         self.attach_of(self.migration.last_attach)
     }
 
-    /// A sum of two numbers that only increase. Without staged streams it is the migration's id, as in earlier releases.
+    /// A sum of two numbers that only increase. Without provisional streams it is the migration's id, as in earlier releases.
     fn attach_of(&self, migration: u64) -> u64 {
         migration.wrapping_add(self.sharing.attempts)
     }
 
-    fn staged_roots(&self, attempt: u64) -> Option<Roots> {
-        let (id, _) = self.sharing.staged.iter().find(|(_, staged)| **staged == attempt)?;
+    fn provisional_roots(&self, attempt: u64) -> Option<Roots> {
+        let (id, _) = self.sharing.provisional.iter().find(|(_, own)| **own == attempt)?;
         Some(roots_of(
             self.cross_shard.inbox.arriving.get(id)?.object.iter().filter_map(|(_, it)| it.stream()),
         ))
     }
 
     fn committed_by(&self, payload: &Bytes) -> Vec<u64> {
-        if self.sharing.staged.is_empty() {
+        if self.sharing.provisional.is_empty() {
             return Vec::new();
         }
         let parts = Batch::decode(payload).map(|batch| batch.parts).unwrap_or_default();

@@ -65,7 +65,7 @@ impl LeavingStream {
         self.object.stream().map_or(0, |stream| stream.entries.memory_bytes() as u64)
     }
 
-    /// The records for `StageStream`; `None` for a value, or if they do not fit into a command.
+    /// The records for `AttachStream`; `None` for a value, or if they do not fit into a command.
     pub fn shared_records(&self) -> Option<Bytes> {
         let stream = self.object.stream()?;
         let mut out = Vec::new();

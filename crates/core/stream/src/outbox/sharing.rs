@@ -1,6 +1,6 @@
 //! Streams that have the same blobs: copies, and those that move to another shard together with their files.
 //!
-//! Such a move first *stages* the stream at its receiver, as references to the sender's blobs. Each replica of the receiver then links
+//! Such a move first attaches a *provisional* stream at its receiver: references to the sender's blobs. Each replica of the receiver then links
 //! the files on its own node, and only then is the stream committed. If any cannot, the stream is sent in pieces instead.
 
 use std::collections::BTreeMap;
@@ -21,20 +21,24 @@ use crate::stream::blob::BlobContext;
 pub(crate) struct Sharing {
     /// See [`rivermark_types::Roots::shared_upto`].
     pub shared_upto: BlobId,
-    /// How many streams were ever staged here.
+    /// How many streams were ever attached here.
     pub attempts: u64,
-    /// The arriving streams that are staged, each with the machine's `last_attach` just after that.
-    pub staged: BTreeMap<MessageId, u64>,
+    /// The arriving streams that are provisional, each with the machine's `last_attach` just after that.
+    pub provisional: BTreeMap<MessageId, u64>,
 }
 
 impl WireValue for Sharing {
     fn encode(&self, out: &mut Vec<u8>) {
-        ((self.shared_upto.get(), self.attempts), Vec::from_iter(self.staged.clone())).encode(out);
+        ((self.shared_upto.get(), self.attempts), Vec::from_iter(self.provisional.clone())).encode(out);
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let ((shared_upto, attempts), staged): (_, Vec<_>) = WireValue::decode(reader)?;
-        Ok(Self { shared_upto: BlobId::new(shared_upto), attempts, staged: staged.into_iter().collect() })
+        let ((shared_upto, attempts), provisional): (_, Vec<_>) = WireValue::decode(reader)?;
+        Ok(Self {
+            shared_upto: BlobId::new(shared_upto),
+            attempts,
+            provisional: provisional.into_iter().collect(),
+        })
     }
 }
 

@@ -69,7 +69,7 @@ impl HistoryService {
         Box::pin(async move {
             let wire::LinkStreamRequest { hello, sender, receiver, attempt } = request.into_inner();
             self.check(hello)?;
-            let is_linked = self.replica(receiver)?.link_staged(ShardId::new(sender), attempt).await;
+            let is_linked = self.replica(receiver)?.link_provisional(ShardId::new(sender), attempt).await;
             Ok(Response::new(wire::LinkStreamResponse { is_linked }))
         })
     }

@@ -225,7 +225,7 @@ impl Applier {
         let (attach_before, committed) =
             self.cell.read(|machine| (machine.last_attach(), machine.committed_by(&payload)));
         for attempt in committed {
-            Box::pin(Fetcher::new(&self.history).complete_staged(attempt)).await?;
+            Box::pin(Fetcher::new(&self.history).complete_provisional(attempt)).await?;
         }
         let applied = match self.apply_if_light(index, &payload).await? {
             Some(applied) => applied,

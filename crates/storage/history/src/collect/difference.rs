@@ -9,11 +9,11 @@ pub(super) struct Difference {
     pub current: Roots,
 }
 
-/// Staged roots count like the others.
+/// Provisional roots count like the others.
 pub(super) fn sorted(mut roots: Roots) -> Roots {
-    for staged in std::mem::take(&mut roots.staged) {
-        roots.tails.extend(staged.tails);
-        roots.sections.extend(staged.sections);
+    for provisional in std::mem::take(&mut roots.provisional) {
+        roots.tails.extend(provisional.tails);
+        roots.sections.extend(provisional.sections);
     }
     roots.tails.sort_unstable();
     roots.tails.dedup();

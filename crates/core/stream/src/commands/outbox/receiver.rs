@@ -59,7 +59,7 @@ fn take_barrier(change: &mut Change<'_>, barrier: MessageId, is_answer: bool) ->
     }
     let moves = state.reservations.iter().map(|(id, _)| id).chain(state.inbox.arriving.keys().copied());
     for id in moves.filter(|id| id.shard_pair == barrier.shard_pair && *id < barrier).collect::<Vec<_>>() {
-        change.sharing.staged.remove(&id);
+        change.sharing.provisional.remove(&id);
         change.cross_shard.reservations.remove(id);
         if let Some((_, object)) = change.cross_shard.inbox.arriving.remove(&id).and_then(|it| it.object) {
             change.keyspace.count_garbage(object.view());
@@ -207,7 +207,7 @@ pub(super) fn receive_piece(
     if !is_reserved && change.cross_shard.inbox.has(message_id) {
         return Ok(change.cross_shard.outcome_of_move(message_id));
     }
-    if let Some((_, object)) = unstage(change, message_id) {
+    if let Some((_, object)) = take_provisional(change, message_id) {
         change.keyspace.count_garbage(object.view());
     }
     let arriving = change.cross_shard.inbox.arriving.entry(message_id).or_default();
@@ -230,25 +230,25 @@ pub(super) fn receive_piece(
     end_move(change, message_id, outcome)
 }
 
-pub(super) fn stage(change: &mut Change<'_>, message_id: MessageId, records: &Bytes) -> Outcome {
+pub(super) fn attach(change: &mut Change<'_>, message_id: MessageId, records: &Bytes) -> Outcome {
     let state = &*change.cross_shard;
     let is_reserved = state.reservations.key_of(message_id).is_some();
     if !is_reserved && state.inbox.has(message_id) {
         return state.outcome_of_move(message_id);
     }
-    if let Some(attempt) = change.sharing.staged.get(&message_id) {
+    if let Some(attempt) = change.sharing.provisional.get(&message_id) {
         return integer(*attempt);
     }
-    let may_stage = is_reserved
+    let may_attach = is_reserved
         && !state.inbox.arriving.contains_key(&message_id)
         && change.version() >= versions::ACCOUNTS;
-    let Some((key, stream)) = may_stage.then(|| shared_stream(records).ok()).flatten() else {
+    let Some((key, stream)) = may_attach.then(|| shared_stream(records).ok()).flatten() else {
         return Outcome::Nil;
     };
     change.attach_blobs(stream.entries.blocks.highest_id());
     change.sharing.attempts += 1;
     let attempt = change.migration.last_attach + change.sharing.attempts;
-    change.sharing.staged.insert(message_id, attempt);
+    change.sharing.provisional.insert(message_id, attempt);
     let arriving = ArrivingStream { object: Some((key, stream.into())), ..ArrivingStream::default() };
     change.cross_shard.inbox.arriving.insert(message_id, arriving);
     integer(attempt)
@@ -259,16 +259,16 @@ pub(super) fn commit(change: &mut Change<'_>, message_id: MessageId, attempt: u6
     if state.reservations.key_of(message_id).is_none() && state.inbox.has(message_id) {
         return Ok(state.outcome_of_move(message_id));
     }
-    let is_staged = change.sharing.staged.get(&message_id) == Some(&attempt);
-    let Some((key, stream)) = is_staged.then(|| unstage(change, message_id)).flatten() else {
+    let is_provisional = change.sharing.provisional.get(&message_id) == Some(&attempt);
+    let Some((key, stream)) = is_provisional.then(|| take_provisional(change, message_id)).flatten() else {
         return Ok(Outcome::Nil);
     };
     put(change, &key, stream);
     end_move(change, message_id, Outcome::Done)
 }
 
-fn unstage(change: &mut Change<'_>, message_id: MessageId) -> Option<(StreamKey, Object)> {
-    change.sharing.staged.remove(&message_id)?;
+fn take_provisional(change: &mut Change<'_>, message_id: MessageId) -> Option<(StreamKey, Object)> {
+    change.sharing.provisional.remove(&message_id)?;
     change.cross_shard.inbox.arriving.remove(&message_id)?.object
 }
 

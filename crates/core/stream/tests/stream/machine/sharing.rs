@@ -17,7 +17,7 @@ fn step(host: &mut Host, command: OutboxCommand) -> Outcome {
 }
 
 /// Returns the receiver, which has the sender's files, the attempt, and the stream.
-fn staged() -> (Host, u64, Arc<LeavingStream>) {
+fn provisional() -> (Host, u64, Arc<LeavingStream>) {
     let [mut sender, mut receiver] = [100, 7].map(cold_stream);
     sender.apply(&batch(&[Command::Version(versions::ACCOUNTS), xreadgroup("s", 3), command("RENAME s a")]));
     receiver.apply(&batch(&[Command::Version(versions::ACCOUNTS), command("RENAME s own")]));
@@ -32,14 +32,14 @@ fn staged() -> (Host, u64, Arc<LeavingStream>) {
         &mut receiver,
         OutboxCommand::Deliver { message_id: message_id(0), message, via: DeliveryPath::OutboxRelay },
     );
-    let stage = OutboxCommand::StageStream {
+    let attach = OutboxCommand::AttachStream {
         message_id: message_id(0),
         records: stream.shared_records().expect("small"),
     };
-    let attempt = step(&mut receiver, stage.clone());
-    assert_eq!(step(&mut receiver, stage), attempt, "a second leader gets the same attempt");
+    let attempt = step(&mut receiver, attach.clone());
+    assert_eq!(step(&mut receiver, attach), attempt, "a second leader gets the same attempt");
     assert_eq!(attempt, Outcome::Integer(receiver.machine.last_attach() as i64));
-    assert!(receiver.machine.roots().staged[0].sections.len() > 1);
+    assert!(receiver.machine.roots().provisional[0].sections.len() > 1);
     receiver.files.written.extend(sender.files.written);
     let attempt = receiver.machine.last_attach();
     (receiver, attempt, stream)
@@ -51,7 +51,7 @@ fn commit(attempt: u64) -> OutboxCommand {
 
 #[test]
 fn a_committed_stream_has_its_entries_and_groups_and_none_was_written_again() {
-    let (mut receiver, attempt, _) = staged();
+    let (mut receiver, attempt, _) = provisional();
     assert!(
         matches!(ask(&receiver, &Query::XLen(key("s"))), Ok(Outcome::Rejected(_))),
         "the key is reserved"
@@ -60,7 +60,7 @@ fn a_committed_stream_has_its_entries_and_groups_and_none_was_written_again() {
     assert_eq!(step(&mut receiver, commit(attempt + 1)), Outcome::Nil);
     let files = receiver.files.written.len();
     assert_eq!([(); 2].map(|()| step(&mut receiver, commit(attempt))), [Outcome::Done, Outcome::Done]);
-    assert_eq!((receiver.files.written.len(), receiver.machine.roots().staged.len()), (files, 0));
+    assert_eq!((receiver.files.written.len(), receiver.machine.roots().provisional.len()), (files, 0));
     run(&mut receiver, add(101, b"v", None));
     assert_eq!(found(&receiver, &xrange(1, 101)), Vec::from_iter(1..=101));
     assert_eq!(run(&mut receiver, command("XACK s g 1 2 3 4")), Outcome::Integer(3));
@@ -68,8 +68,8 @@ fn a_committed_stream_has_its_entries_and_groups_and_none_was_written_again() {
 }
 
 #[test]
-fn pieces_replace_a_staged_stream() {
-    let (mut receiver, attempt, stream) = staged();
+fn pieces_replace_a_provisional_stream() {
+    let (mut receiver, attempt, stream) = provisional();
     let mut pieces = StreamPieces::new(stream);
     let mut outcome = Outcome::Nil;
     for index in 0.. {
@@ -79,7 +79,7 @@ fn pieces_replace_a_staged_stream() {
             &mut receiver,
             OutboxCommand::ReceivePiece { message_id: message_id(0), index, piece, if_exists },
         );
-        assert_eq!(receiver.machine.staged_roots(attempt), None);
+        assert_eq!(receiver.machine.provisional_roots(attempt), None);
     }
     assert_eq!((outcome, step(&mut receiver, commit(attempt))), (Outcome::Done, Outcome::Done));
     assert_eq!(found(&receiver, &xrange(1, 101)), Vec::from_iter(1..=100));

@@ -100,7 +100,7 @@ impl Transfer<'_> {
             return Ok(Outcome::Nil);
         };
         shards.announce_version(message_id.shard_pair.to).await;
-        let attempt = match shards.transfer(OutboxCommand::StageStream { message_id, records }).await? {
+        let attempt = match shards.transfer(OutboxCommand::AttachStream { message_id, records }).await? {
             Outcome::Integer(attempt) => attempt.unsigned_abs(),
             other => return Ok(other),
         };
@@ -126,7 +126,7 @@ impl Transfer<'_> {
         let ShardPair { from, to } = self.message_id.shard_pair;
         let raft = &self.cluster.raft;
         if node == self.cluster.id() {
-            return raft.replica(to)?.link_staged(from, attempt).await.then_some(());
+            return raft.replica(to)?.link_provisional(from, attempt).await.then_some(());
         }
         let cluster_id = self.shards.topology().cluster_id()?.to_be_bytes().to_vec().into();
         let hello = Some(wire::Hello { from_node: self.cluster.id().get(), to_node: node.get(), cluster_id });
