@@ -6,8 +6,8 @@
 //!
 //! 1. A queue is left out if its counter or one of its jobs differs in the cluster (`queue_plan.rs`).
 //! 2. Restoring the counter claims the queue. From then on, new jobs have other ids than the old ones.
-//! 3. The data of the jobs is restored, and the lists and sorted sets with their ids are staged under other names (`passes.rs`).
-//! 4. Each staged key joins the one that clients may have created meanwhile. That consumes it, so no retry queues a job twice.
+//! 3. The data of the jobs is restored, and the lists and sorted sets with their ids are loaded under other names (`passes.rs`).
+//! 4. Each loaded key joins the one that clients may have created meanwhile. That consumes it, so no retry queues a job twice.
 //! 5. Restoring the marker wakes the workers.
 
 use std::collections::{BTreeMap, HashSet};
@@ -53,7 +53,7 @@ pub(crate) enum QueueState {
     /// This restore, or the run that it resumes, has made sure that the cluster has the backup's counter.
     Claimed,
     /// Only the last two steps are left.
-    Staged,
+    Loaded,
     LeftOut,
 }
 

@@ -56,12 +56,12 @@ pub(crate) async fn restore_in_passes(
         }
     }
     if kind == RestoreKind::DryRun {
-        for state in [QueueState::Claimed, QueueState::Staged] {
+        for state in [QueueState::Claimed, QueueState::Loaded] {
             steps.merge(&steps.queues.ids(state), MergeMode::DryRun).await?;
             steps.merge_shared(&steps.queues.markers(state)).await?;
         }
     } else {
-        steps.stage().await?;
+        steps.load_ids().await?;
         steps.publish().await?;
     }
     Ok(steps.restored)
@@ -120,19 +120,19 @@ impl Steps<'_> {
         Ok(())
     }
 
-    async fn stage(&mut self) -> anyhow::Result<()> {
-        self.load(OwnKey::Staged, &self.queues.ids(QueueState::Claimed)).await?;
+    async fn load_ids(&mut self) -> anyhow::Result<()> {
+        self.load(OwnKey::Loaded, &self.queues.ids(QueueState::Claimed)).await?;
         let counters = self.queues.counters(QueueState::Claimed);
-        self.load(OwnKey::Staged, &counters).await?;
+        self.load(OwnKey::Loaded, &counters).await?;
         for counter in &counters {
-            self.queues.set_state(counter, QueueState::Staged);
+            self.queues.set_state(counter, QueueState::Loaded);
         }
         Ok(())
     }
 
     async fn publish(&mut self) -> anyhow::Result<()> {
-        let counters = self.queues.counters(QueueState::Staged);
-        let all_ids = self.queues.ids(QueueState::Staged);
+        let counters = self.queues.counters(QueueState::Loaded);
+        let all_ids = self.queues.ids(QueueState::Loaded);
         let can_join = self.remote.topology.version() >= versions::JOINED_VALUES;
         let mode = if can_join { MergeMode::Join } else { MergeMode::Whole };
         for (counter, result) in counters.iter().zip(self.merge(&counters, mode).await?) {
@@ -141,26 +141,26 @@ impl Steps<'_> {
                 self.queues.set_state(counter, QueueState::LeftOut);
             }
         }
-        let ids = self.queues.ids(QueueState::Staged);
+        let ids = self.queues.ids(QueueState::Loaded);
         let targets = self.source.targets(&ids);
-        let staged = own_keys(self.source, OwnKey::Staged, &ids);
-        for (target, result) in targets.iter().zip(merge_loaded(self.remote, &staged, &targets, mode).await?)
+        let loaded = own_keys(self.source, OwnKey::Loaded, &ids);
+        for (target, result) in targets.iter().zip(merge_loaded(self.remote, &loaded, &targets, mode).await?)
         {
             match result {
                 MergeResult::Created | MergeResult::Merged(_) => {
                     self.restored.add(target, self.source.policies)
                 }
-                // An earlier attempt has consumed the staged key.
+                // An earlier attempt has consumed the loaded key.
                 MergeResult::Refused(MergeRefusal::Incomplete) | MergeResult::Kept { is_equal: true } => {}
                 MergeResult::Refused(_) | MergeResult::Kept { is_equal: false } => {
                     self.queues.set_state(target.listed, QueueState::LeftOut);
                 }
             }
         }
-        self.merge_shared(&self.queues.markers(QueueState::Staged)).await?;
-        // A run that finds only the claim would stage the ids again, so the staged counter goes last.
+        self.merge_shared(&self.queues.markers(QueueState::Loaded)).await?;
+        // A run that finds only the claim would load the ids again, so the loaded counter goes last.
         for (kind, keys) in
-            [(OwnKey::Claim, &counters), (OwnKey::Staged, &all_ids), (OwnKey::Staged, &counters)]
+            [(OwnKey::Claim, &counters), (OwnKey::Loaded, &all_ids), (OwnKey::Loaded, &counters)]
         {
             delete(self.remote, &own_keys(self.source, kind, keys)).await?;
         }

@@ -41,10 +41,10 @@ pub(crate) async fn plan_queues(
     let counters = queues.counters(QueueState::Missing);
     let exists = which_exist(remote, &source.targets(&counters)).await?;
     let is_claimed = which_exist(remote, &own_keys(source, OwnKey::Claim, &counters)).await?;
-    let is_staged = which_exist(remote, &own_keys(source, OwnKey::Staged, &counters)).await?;
+    let is_loaded = which_exist(remote, &own_keys(source, OwnKey::Loaded, &counters)).await?;
     for (index, queue) in queues.by_name.values_mut().enumerate() {
-        queue.state = match (is_staged[index], is_claimed[index], exists[index]) {
-            (true, _, _) => QueueState::Staged,
+        queue.state = match (is_loaded[index], is_claimed[index], exists[index]) {
+            (true, _, _) => QueueState::Loaded,
             (false, true, true) => QueueState::Claimed,
             (false, false, true) => QueueState::Equal,
             (false, _, false) => QueueState::Missing,
@@ -87,13 +87,13 @@ pub(super) enum OwnKey {
     /// A copy of the counter, which shows that the queue is claimed.
     Claim,
     /// A copy of a key with ids. That of the counter shows that the data and all those copies are complete.
-    Staged,
+    Loaded,
 }
 
 pub(super) fn own_keys<'a>(source: &Source<'_>, kind: OwnKey, keys: &'a [ListedStream]) -> Vec<Target<'a>> {
     let kind = match kind {
         OwnKey::Claim => "claim",
-        OwnKey::Staged => "staged",
+        OwnKey::Loaded => "staged",
     };
     let purpose = format!("restoring:{:016x}:{kind}", source.chain.latest().id());
     let mut targets = source.targets(keys);
