@@ -21,11 +21,11 @@ use crate::value::Value;
 pub struct StreamPieces {
     leaving: Arc<LeavingStream>,
     chunker: Chunker,
-    stage: Stage,
+    phase: Phase,
 }
 
 #[derive(Clone, Copy)]
-enum Stage {
+enum Phase {
     Head,
     BlocksFrom(EntryId),
     Groups,
@@ -35,7 +35,7 @@ enum Stage {
 
 impl StreamPieces {
     pub fn new(leaving: Arc<LeavingStream>) -> Self {
-        Self { leaving, chunker: Chunker::default(), stage: Stage::Head }
+        Self { leaving, chunker: Chunker::default(), phase: Phase::Head }
     }
 
     /// # Errors
@@ -50,15 +50,15 @@ impl StreamPieces {
     }
 
     fn fill_from_value(&mut self, key: &StreamKey, value: &Value) {
-        if matches!(self.stage, Stage::Head) {
+        if matches!(self.phase, Phase::Head) {
             self.chunker.push(&Record::Value(Cow::Borrowed(key), value));
-            self.stage = Stage::MembersFrom(0);
+            self.phase = Phase::MembersFrom(0);
         }
-        let Stage::MembersFrom(position) = &mut self.stage else { return };
+        let Phase::MembersFrom(position) = &mut self.phase else { return };
         let mut records = contents_from(value, *position);
         while !self.chunker.is_full() {
             let Some(record) = records.next() else {
-                self.stage = Stage::Ended;
+                self.phase = Phase::Ended;
                 return self.chunker.end();
             };
             self.chunker.push(&record);
@@ -69,28 +69,28 @@ impl StreamPieces {
     fn fill_from_stream(&mut self, key: &StreamKey, stream: &Stream, blobs: &dyn Blobs) -> BlobResult<()> {
         let mut cursor = stream.entries.blocks.cursor(blobs);
         while !self.chunker.is_full() {
-            self.stage = match self.stage {
-                Stage::Head => {
+            self.phase = match self.phase {
+                Phase::Head => {
                     for record in head_records(key, stream) {
                         self.chunker.push(&record);
                     }
-                    Stage::BlocksFrom(EntryId::MIN)
+                    Phase::BlocksFrom(EntryId::MIN)
                 }
-                Stage::BlocksFrom(from) => match cursor.first_in(from, EntryId::MAX)? {
+                Phase::BlocksFrom(from) => match cursor.first_in(from, EntryId::MAX)? {
                     Some(row) => {
                         self.chunker.push(&Record::Block(row.block.get(blobs)?));
-                        row.last.successor().map_or(Stage::Groups, Stage::BlocksFrom)
+                        row.last.successor().map_or(Phase::Groups, Phase::BlocksFrom)
                     }
-                    None => Stage::Groups,
+                    None => Phase::Groups,
                 },
-                Stage::Groups => {
+                Phase::Groups => {
                     for record in group_records(stream) {
                         self.chunker.push(&record);
                     }
                     self.chunker.end();
-                    Stage::Ended
+                    Phase::Ended
                 }
-                Stage::Ended | Stage::MembersFrom(_) => break,
+                Phase::Ended | Phase::MembersFrom(_) => break,
             };
         }
         Ok(())

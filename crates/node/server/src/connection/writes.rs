@@ -1,4 +1,4 @@
-//! The writes of a run, in two stages. See [`super::order`].
+//! The writes of a run, in two phases. See [`super::order`].
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub struct Writes {
 
 #[derive(Debug)]
 struct ShardWrites {
-    stage: Stage,
+    phase: Phase,
     shard: ShardId,
     slot_epoch: u64,
     scope: OrderScope,
@@ -40,8 +40,8 @@ struct ShardWrites {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// XADDs, as long as only XACKs are in the second stage.
+enum Phase {
+    /// XADDs, as long as only XACKs are in the second phase.
     First,
     Second,
 }
@@ -72,13 +72,13 @@ impl Writes {
         let is_first = scope.class == Class::Adds && self.scope.class != Class::Ordered
             || mutants::is_on(Mutant::ReadBeforeAcks)
                 && matches!(command, Command::Transaction(it) if it.commands().next().is_none());
-        let stage = if is_first { Stage::First } else { Stage::Second };
+        let phase = if is_first { Phase::First } else { Phase::Second };
         let index =
-            self.parts.iter().position(|part| (part.stage, part.shard) == (stage, shard)).unwrap_or_else(
+            self.parts.iter().position(|part| (part.phase, part.shard) == (phase, shard)).unwrap_or_else(
                 || {
                     let route = Route { slot_epoch: topology.slot_epoch(shard), receivers: Vec::new() };
                     self.parts.push(ShardWrites {
-                        stage,
+                        phase,
                         shard,
                         slot_epoch: route.slot_epoch,
                         scope,
@@ -91,7 +91,7 @@ impl Writes {
             );
         let part = &mut self.parts[index];
         part.steps = part.steps.saturating_add(steps_in_transaction(command));
-        if stage == Stage::Second {
+        if phase == Phase::Second {
             part.scope = part.scope.and(scope);
         }
         part.commands.try_push(command).map(|()| index)
@@ -108,10 +108,10 @@ impl Writes {
         let may_overlap =
             self.scope.may_overlap() || is_one_transaction && mutants::is_on(Mutant::MergeWithoutTransaction);
         if may_overlap {
-            self.submit(Stage::First, clients);
-            self.submit(Stage::Second, clients);
+            self.submit(Phase::First, clients);
+            self.submit(Phase::Second, clients);
         } else if !is_one_transaction {
-            self.submit(Stage::First, clients);
+            self.submit(Phase::First, clients);
         }
         let clients = if may_overlap { None } else { Some(Arc::clone(clients)) };
         async move {
@@ -134,29 +134,29 @@ impl Writes {
     ) {
         let needs_transaction = |part: &ShardWrites| part.scope.dependencies.has_ack_behind_add;
         if batches.iter().any(ShardOutcomes::is_refused) {
-            self.refuse(Stage::Second, batches);
+            self.refuse(Phase::Second, batches);
         } else if is_one_transaction {
-            Box::pin(self.transact(&[Stage::First, Stage::Second], clients, batches)).await;
+            Box::pin(self.transact(&[Phase::First, Phase::Second], clients, batches)).await;
         } else if self.parts.iter().any(|part| needs_transaction(part) && part.steps == ENDLESS) {
-            self.refuse(Stage::Second, batches);
+            self.refuse(Phase::Second, batches);
         } else if self.parts.iter().any(needs_transaction) {
-            Box::pin(self.transact(&[Stage::Second], clients, batches)).await;
+            Box::pin(self.transact(&[Phase::Second], clients, batches)).await;
         } else {
-            self.submit(Stage::Second, clients);
+            self.submit(Phase::Second, clients);
             self.collect(batches).await;
         }
     }
 
-    fn submit(&mut self, stage: Stage, clients: &ShardClients) {
-        for part in self.parts.iter_mut().filter(|part| part.stage == stage) {
+    fn submit(&mut self, phase: Phase, clients: &ShardClients) {
+        for part in self.parts.iter_mut().filter(|part| part.phase == phase) {
             part.submitted =
                 Some(clients.submit_from(&self.origin, part.shard, std::mem::take(&mut part.commands)));
         }
     }
 
-    /// Has a stage planned again, in runs that need no transaction, and behind the refused commands that it must not overtake.
-    fn refuse(&mut self, stage: Stage, batches: &mut [ShardOutcomes]) {
-        for (part, batch) in self.parts.iter_mut().zip(batches).filter(|(part, _)| part.stage == stage) {
+    /// Has a phase planned again, in runs that need no transaction, and behind the refused commands that it must not overtake.
+    fn refuse(&mut self, phase: Phase, batches: &mut [ShardOutcomes]) {
+        for (part, batch) in self.parts.iter_mut().zip(batches).filter(|(part, _)| part.phase == phase) {
             *batch = ShardOutcomes::of_unsent(std::mem::take(&mut part.commands).into_commands());
         }
     }
@@ -171,12 +171,12 @@ impl Writes {
         }
     }
 
-    /// Applies all commands of these stages or none. In that case they are planned again, in smaller runs.
-    async fn transact(&mut self, stages: &[Stage], clients: &ShardClients, batches: &mut [ShardOutcomes]) {
+    /// Applies all commands of these phases or none. In that case they are planned again, in smaller runs.
+    async fn transact(&mut self, phases: &[Phase], clients: &ShardClients, batches: &mut [ShardOutcomes]) {
         debug_assert!(self.scope.is_on_one_shard());
         let mut parts = Vec::new();
-        for stage in stages {
-            if let Some(index) = self.parts.iter().position(|part| part.stage == *stage) {
+        for phase in phases {
+            if let Some(index) = self.parts.iter().position(|part| part.phase == *phase) {
                 parts.push((index, std::mem::take(&mut self.parts[index].commands).into_commands()));
             }
         }
