@@ -11,7 +11,7 @@ use super::kinds::Secret;
 use super::node_setting::{InvalidValue, NodeSetting, SettingType};
 use crate::output_limits::OutputLimits;
 
-/// A value that CONFIG SET may change while others read it. A clone is a snapshot of the current value.
+/// A value that CONFIG SET may change while others read it. A clone keeps the current value.
 pub struct Live<T: LiveValue>(T::Cell);
 
 /// A type that [`Live`] can hold. Reading a number or a boolean is one atomic load.
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clone_is_a_snapshot() {
+    fn a_clone_keeps_the_current_value() {
         let live = Live::new(1_u64);
         let before = live.clone();
         live.set(2);

@@ -1,4 +1,4 @@
-//! Counters for the metrics. They are plain atomics, so reading several of them does not give a consistent snapshot.
+//! Counters for the metrics. They are plain atomics, so reading several of them does not show one instant.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

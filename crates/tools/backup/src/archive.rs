@@ -1,10 +1,10 @@
 //! A continuous archive of a cluster's points: docs/archive.md, and docs/decisions/0046-an-archive-is-chains-of-points.md.
 //!
-//! An archive is a series of *chains*. A chain begins with a *snapshot* of all keys. Each of its points has the edits since the point
-//! before it, and the first, the *base*, those since the snapshot. No chain needs a file of another.
+//! An archive is a series of *chains*. A chain begins with a *full copy* of all keys. Each of its points has the edits since the point
+//! before it, and the first, the *base*, those since the full copy. No chain needs a file of another.
 //!
 //! * The files: `format.rs` and `store.rs`. `index.rs` lists them and reads their headers.
-//! * Writing: `archiver.rs` has the loops. `snapshot.rs` and `capture.rs` read from the cluster (`source.rs`) into files (`output.rs`).
+//! * Writing: `archiver.rs` has the loops. `full_copy.rs` and `capture.rs` read from the cluster (`source.rs`) into files (`output.rs`).
 //! * Deleting: `retention.rs` decides.
 //! * Reading: `reader.rs`. `timeline.rs` finds points, flushes (`losses.rs`) and what is missing. `replay.rs` makes a backup of a point.
 //! * The commands: `commands.rs`, with `report.rs`.
@@ -13,6 +13,7 @@ mod archiver;
 mod capture;
 mod commands;
 mod format;
+mod full_copy;
 mod in_memory;
 mod index;
 mod losses;
@@ -21,7 +22,6 @@ mod reader;
 mod replay;
 mod report;
 mod retention;
-mod snapshot;
 mod source;
 mod store;
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub fn execute_immediately(
             Frame::OK
         }
         ConnectionCommand::Reset => {
-            let (topology, users) = access.auth_snapshot();
+            let (topology, users) = access.topology_and_users();
             state.reset(&access.accounts_of(&topology), users);
             let account = Arc::clone(&state.account);
             client.update_info(|info| {
@@ -93,7 +93,7 @@ pub fn is_muted(muted_before: bool, state: &ConnectionState, spec: Option<&Comma
 }
 
 pub fn new_state(access: &Access) -> ConnectionState {
-    let (topology, users) = access.auth_snapshot();
+    let (topology, users) = access.topology_and_users();
     ConnectionState::new(&access.accounts_of(&topology), users)
 }
 
@@ -117,7 +117,7 @@ fn authenticate(
     client: &Client,
     credentials: &Credentials,
 ) -> Result<(), ReplyError> {
-    let (topology, users) = access.auth_snapshot();
+    let (topology, users) = access.topology_and_users();
     users.check()?;
     let accounts = access.accounts_of(&topology);
     if credentials.user.is_none() && accounts.default_user().is_nopass() {
@@ -145,7 +145,7 @@ fn hello(
         authenticate(access, state, client, credentials)?;
     }
     if !state.may_run_commands() && !access.is_open_to_all("hello") {
-        access.auth_snapshot().1.check()?;
+        access.topology_and_users().1.check()?;
         return Err(ReplyError::HelloUnauthenticated);
     }
     if let Some(name) = hello.name {

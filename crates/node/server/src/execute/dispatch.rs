@@ -45,7 +45,7 @@ pub fn dispatch(
 ) -> DispatchedRequest {
     let muted = state.take_muted();
     let asked_to_cache = std::mem::take(&mut state.asked_to_cache);
-    let (topology, users) = node.access.auth_snapshot();
+    let (topology, users) = node.access.topology_and_users();
     connection::refresh_account(&node.access, state, client, &topology);
     let resolved = resolve(&request);
     let spec = resolved.as_ref().ok().copied();

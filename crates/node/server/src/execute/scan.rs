@@ -1,6 +1,6 @@
 //! Commands that visit one shard after another: SCAN and RANDOMKEY.
 //!
-//! Each shard answers from a consistent state of its own, but together the answers are not a snapshot of all keys. The
+//! Each shard answers from a consistent state of its own, but together the answers do not show all keys at one instant. The
 //! SCAN cursor is a position in the order of all keys. That order sorts by slot first, so the cursor stays valid when
 //! slots move.
 

@@ -1,6 +1,6 @@
 //! The loops of `rivermark backup --follow`. They share one thread.
 //!
-//! One stores a point at each interval. One writes the snapshot of the next chain while the present chain goes on. One checks that the
+//! One stores a point at each interval. One writes the full copy of the next chain while the present chain goes on. One checks that the
 //! present chain's files are intact, and deletes old ones. One reports to the cluster, which admits only one archiver.
 
 mod maintenance;
@@ -24,12 +24,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::capture::Capture;
-use super::format::{BadFile, Defect, Header, Name, Part, Previous, Record, Sequence, Snapshot};
+use super::format::{BadFile, Defect, FullCopy, Header, Name, Part, Previous, Record, Sequence};
+use super::full_copy::FullCopyWriter;
 use super::index::Index;
 use super::losses::losses_at;
 use super::output::{Conflict, Output, Records, compress};
 use super::retention::{ChainSize, needs_new_base};
-use super::snapshot::SnapshotWriter;
 use super::source::{Source, point_request};
 use super::store::Store;
 use super::timeline::{Entry, Timeline, chain_up_to};
@@ -42,7 +42,7 @@ const KEEP_INTERVAL: Duration = Duration::from_millis(POINT_IDLE_MS_MAX / 4);
 const UNCHANGED_POINT_INTERVAL: Duration = Duration::from_secs(600);
 const FIRST_RETRY_AFTER: Duration = Duration::from_millis(100);
 const POINT_RETRY_MAX: Duration = Duration::from_secs(2);
-const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(300);
+const FULL_COPY_RETRY_MAX: Duration = Duration::from_secs(300);
 /// So many failures in a row are no failover any more.
 const FAILURES_TOLERATED: u32 = 8;
 
@@ -52,7 +52,7 @@ pub(super) struct Options {
     pub interval: Duration,
     /// `None` to delete nothing.
     pub keep_days: Option<u32>,
-    /// For snapshots. Points must keep up with the clients.
+    /// For full copies. Points must keep up with the clients.
     pub mib_per_second: u32,
     /// No chain ends for its size before it has this one.
     pub chain_bytes_min: u64,
@@ -68,10 +68,10 @@ pub(super) struct Archiver<'a, S> {
     options: Options,
     id: u64,
     state: RefCell<State>,
-    /// Wakes the loop of snapshots.
+    /// Wakes the loop of full copies.
     chain_changed: Notify,
     /// Wakes the loop of points.
-    snapshot_written: Notify,
+    full_copy_written: Notify,
     /// Wakes the loop of reports.
     first_point_stored: Notify,
 }
@@ -91,7 +91,7 @@ struct State {
     /// The time up to which the archive is complete, on the cluster's clock and on this one.
     complete_at: Option<(UnixMillis, Instant)>,
     point_problem: String,
-    snapshot_problem: String,
+    full_copy_problem: String,
     maintenance_problem: String,
 }
 
@@ -107,22 +107,22 @@ struct OpenChain {
 struct Parent {
     /// That of the new point.
     sequence: Sequence,
-    snapshot: Rc<Snapshot>,
-    /// 0 if the snapshot is from several points.
+    full_copy: Rc<FullCopy>,
+    /// 0 if the full copy is from several points.
     point: u64,
 }
 
 impl State {
     /// A base ends the present chain. A delta of a chain that was given up meanwhile does not bring it back.
     fn add(&mut self, header: &Header) {
-        if let Some(snapshot) = &header.snapshot {
+        if let Some(full_copy) = &header.full_copy {
             let next = Parent {
                 sequence: header.sequence,
-                snapshot: Rc::new(snapshot.clone()),
+                full_copy: Rc::new(full_copy.clone()),
                 point: header.point,
             };
             let size = ChainSize {
-                snapshot_bytes: snapshot.parts.iter().map(|part| part.bytes).sum(),
+                full_copy_bytes: full_copy.parts.iter().map(|part| part.bytes).sum(),
                 ..ChainSize::default()
             };
             self.chain = Some(OpenChain { next, began_at: header.time, size, files: BTreeMap::new() });
@@ -158,7 +158,7 @@ impl<'a, S: Source> Archiver<'a, S> {
             id: rand::random(),
             state: RefCell::default(),
             chain_changed: Notify::new(),
-            snapshot_written: Notify::new(),
+            full_copy_written: Notify::new(),
             first_point_stored: Notify::new(),
         };
         // An archive that cannot be continued must be refused before the cluster records it.
@@ -184,7 +184,7 @@ impl<'a, S: Source> Archiver<'a, S> {
             biased;
             result = Box::pin(self.report_forever()) => result,
             result = Box::pin(self.store_points()) => result,
-            never = Box::pin(self.write_snapshots()) => match never {},
+            never = Box::pin(self.write_full_copies()) => match never {},
             never = Box::pin(self.maintain_forever()) => match never {},
         }
     }
@@ -272,10 +272,10 @@ impl<'a, S: Source> Archiver<'a, S> {
             problem: first(&[
                 &of_store,
                 &state.point_problem,
-                &state.snapshot_problem,
+                &state.full_copy_problem,
                 &state.maintenance_problem,
             ]),
-            warning: first(&[&state.snapshot_problem, &state.maintenance_problem]),
+            warning: first(&[&state.full_copy_problem, &state.maintenance_problem]),
             ..Default::default()
         }
     }
@@ -301,7 +301,7 @@ impl<'a, S: Source> Archiver<'a, S> {
         let mut failures = 0;
         loop {
             let Some(parent) = self.parent() else {
-                self.snapshot_written.notified().await;
+                self.full_copy_written.notified().await;
                 continue;
             };
             let began = Instant::now();
@@ -322,7 +322,7 @@ impl<'a, S: Source> Archiver<'a, S> {
             let wait = async {
                 tokio::select! {
                     () = sleep_until(due) => {}
-                    () = self.snapshot_written.notified() => {}
+                    () = self.full_copy_written.notified() => {}
                 }
             };
             self.keeping(&[self.parent().map_or(0, |parent| parent.point)], wait).await;
@@ -361,7 +361,7 @@ impl<'a, S: Source> Archiver<'a, S> {
 
     async fn store_point(&self, parent: &Parent, failures: u32) -> anyhow::Result<()> {
         let asked_at = Instant::now();
-        let point = self.take(parent.snapshot.reader, parent.point, failures).await?;
+        let point = self.take(parent.full_copy.reader, parent.point, failures).await?;
         let mut records = Records::new(&self.output, parent.sequence);
         let mut header =
             match self.keeping(&[parent.point, point.id], self.capture(parent, &point, &mut records)).await {
@@ -397,10 +397,10 @@ impl<'a, S: Source> Archiver<'a, S> {
         point: &Point,
         records: &mut Records<'_>,
     ) -> anyhow::Result<Header> {
-        let Parent { sequence, snapshot, .. } = parent;
+        let Parent { sequence, full_copy, .. } = parent;
         let metadata = self.source.metadata();
         let capture = Capture { source: self.source, output: &self.output, point, mib_per_second: 0 };
-        let mut compared = capture.add_changes(parent.point, (sequence.chain, snapshot), records).await?;
+        let mut compared = capture.add_changes(parent.point, (sequence.chain, full_copy), records).await?;
         if mutants::is_on(Mutant::ArchiveComparisonAsChanges) {
             compared.clear();
         }
@@ -428,7 +428,7 @@ impl<'a, S: Source> Archiver<'a, S> {
             losses: losses_at(point),
             compared,
             has_edits,
-            snapshot: sequence.is_base().then(|| Snapshot::clone(snapshot)),
+            full_copy: sequence.is_base().then(|| FullCopy::clone(full_copy)),
             ..Header::default()
         })
     }
@@ -475,7 +475,7 @@ impl<'a, S: Source> Archiver<'a, S> {
         }
     }
 
-    async fn write_snapshots(&self) -> Infallible {
+    async fn write_full_copies(&self) -> Infallible {
         loop {
             self.chain_changed.notified().await;
             let sequence = {
@@ -489,23 +489,23 @@ impl<'a, S: Source> Archiver<'a, S> {
                 }
                 Sequence::base_of(state.last_chain + 1)
             };
-            let base = self.write_snapshot(sequence).await;
+            let base = self.write_full_copy(sequence).await;
             let mut state = self.state.borrow_mut();
             if sequence.chain == state.last_chain + 1 {
                 state.next_base = Some(base);
-                self.snapshot_written.notify_one();
+                self.full_copy_written.notify_one();
             }
         }
     }
 
     /// After a failure it goes on from a later point, so that a large cluster gets its base even if leaders change meanwhile.
-    async fn write_snapshot(&self, sequence: Sequence) -> Parent {
-        let mut writer = SnapshotWriter::new(&self.output, sequence);
+    async fn write_full_copy(&self, sequence: Sequence) -> Parent {
+        let mut writer = FullCopyWriter::new(&self.output, sequence);
         let mut failures = 0;
         loop {
             let position = writer.next;
             let attempt = async {
-                let point = self.take(writer.snapshot.reader, 0, failures).await?;
+                let point = self.take(writer.full_copy.reader, 0, failures).await?;
                 let capture = Capture {
                     source: self.source,
                     output: &self.output,
@@ -516,21 +516,21 @@ impl<'a, S: Source> Archiver<'a, S> {
             };
             match attempt.await {
                 Ok(point) => {
-                    self.state.borrow_mut().snapshot_problem.clear();
+                    self.state.borrow_mut().full_copy_problem.clear();
                     let point = if position == Some(KeyPosition::START) { point } else { 0 };
-                    return Parent { sequence, snapshot: Rc::new(writer.snapshot), point };
+                    return Parent { sequence, full_copy: Rc::new(writer.full_copy), point };
                 }
                 Err(error) => {
                     failures = if writer.next == position { failures + 1 } else { 1 };
                     if failures > FAILURES_TOLERATED {
                         note(
-                            &mut self.state.borrow_mut().snapshot_problem,
+                            &mut self.state.borrow_mut().full_copy_problem,
                             format!("cannot write a new base: {}", explain(&error)),
                         );
                     }
                     // Without a chain, no point is stored meanwhile.
                     let is_urgent = self.state.borrow().chain.is_none() && !is_unreadable(&error);
-                    sleep(backoff(failures, if is_urgent { POINT_RETRY_MAX } else { SNAPSHOT_RETRY_MAX }))
+                    sleep(backoff(failures, if is_urgent { POINT_RETRY_MAX } else { FULL_COPY_RETRY_MAX }))
                         .await;
                 }
             }

@@ -6,7 +6,7 @@ use rivermark_standby::messages::Point;
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 use tokio::time::{Instant, sleep_until};
 
-use super::format::{Record, Sequence, Snapshot};
+use super::format::{FullCopy, Record, Sequence};
 use super::index::read_part;
 use super::output::{Output, Records};
 use super::source::Source;
@@ -45,12 +45,12 @@ impl<S: Source> Capture<'_, S> {
         Ok((page.listed, last))
     }
 
-    /// Adds the edits since the point `parent`. A shard that no longer has that point is compared with the snapshot of the chain, and its
+    /// Adds the edits since the point `parent`. A shard that no longer has that point is compared with the full copy of the chain, and its
     /// slots are returned.
     pub async fn add_changes(
         &self,
         parent: u64,
-        (chain, snapshot): (u32, &Snapshot),
+        (chain, full_copy): (u32, &FullCopy),
         out: &mut Records<'_>,
     ) -> anyhow::Result<Vec<(Slot, Slot)>> {
         let mut missing = Vec::new();
@@ -70,7 +70,7 @@ impl<S: Source> Capture<'_, S> {
             }
         }
         let mut next = KeyPosition::START;
-        for &(end, part) in &snapshot.listings {
+        for &(end, part) in &full_copy.listings {
             let start = std::mem::replace(&mut next, end.next().unwrap_or(end));
             let overlaps = missing.iter().map(|(shard, (first, last))| {
                 (*shard, KeyPosition::of_slot(*first).max(start), KeyPosition::last_of_slot(*last).min(end))

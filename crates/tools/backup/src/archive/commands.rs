@@ -138,10 +138,10 @@ pub(crate) fn verify(location: &Path) -> anyhow::Result<Chain> {
 }
 
 pub(super) fn read_all(store: &dyn Store, header: &Header) -> anyhow::Result<()> {
-    for part in header.snapshot.iter().flat_map(|snapshot| &snapshot.parts).chain(&header.parts) {
+    for part in header.full_copy.iter().flat_map(|full_copy| &full_copy.parts).chain(&header.parts) {
         read_part::<Record>(store, header.sequence, *part)?;
     }
-    for (_, part) in header.snapshot.iter().flat_map(|snapshot| &snapshot.listings) {
+    for (_, part) in header.full_copy.iter().flat_map(|full_copy| &full_copy.listings) {
         read_part::<KeySummary>(store, header.sequence, *part)?;
     }
     read_body(store, header).map(drop)

@@ -90,11 +90,11 @@ pub(super) struct Header {
     /// The point that was stored before this one, which is in another chain if this is a base.
     pub previous: Option<Previous>,
     pub losses: Vec<Loss>,
-    /// The edits of these slots start from the snapshot, and not from the previous point.
+    /// The edits of these slots start from the full copy, and not from the previous point.
     pub compared: Vec<(Slot, Slot)>,
     pub has_edits: bool,
     /// Only in a base.
-    pub snapshot: Option<Snapshot>,
+    pub full_copy: Option<FullCopy>,
     pub parts: Vec<Part>,
     /// The records that follow those of the parts. They are behind the header.
     pub body: Part,
@@ -110,7 +110,7 @@ pub(super) struct Previous {
 
 /// All keys. Different ranges of keys may be from different instants, so only the edits of a point make it consistent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Snapshot {
+pub(super) struct FullCopy {
     /// Under this id, the cluster keeps the chain's last point.
     pub reader: u64,
     pub parts: Vec<Part>,
@@ -137,10 +137,10 @@ pub(super) enum Record {
 wire_struct! {
     Sequence { chain, number }
     Header {
-        sequence, cluster_id, cluster_version, epoch, point, time, interval_ms, previous, losses, compared, has_edits, snapshot, parts, body
+        sequence, cluster_id, cluster_version, epoch, point, time, interval_ms, previous, losses, compared, has_edits, full_copy, parts, body
     }
     Previous { sequence, point, unchanged_until }
-    Snapshot { reader, parts, listings }
+    FullCopy { reader, parts, listings }
     Part { id, bytes, checksum }
 }
 wire_enum! { Record { 0 => Edits(fragment), 1 => Completion(fragment), 2 => Topology(encoded) } }
@@ -206,11 +206,11 @@ impl Header {
 
     /// The files that the point has besides its own.
     pub fn all_parts(&self) -> impl Iterator<Item = Part> {
-        let of_snapshot = self
-            .snapshot
+        let of_full_copy = self
+            .full_copy
             .iter()
             .flat_map(|it| it.parts.iter().chain(it.listings.iter().map(|(_, part)| part)));
-        of_snapshot.chain(&self.parts).copied()
+        of_full_copy.chain(&self.parts).copied()
     }
 
     /// The point's own file comes with its body.

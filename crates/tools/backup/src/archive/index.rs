@@ -86,7 +86,7 @@ impl Index {
             start = read(store, name, length)?;
         }
         let (header, body) = Header::decode_from(&start).map_err(bad)?;
-        if header.sequence != sequence || header.snapshot.is_some() != sequence.is_base() {
+        if header.sequence != sequence || header.full_copy.is_some() != sequence.is_base() {
             return Err(bad(Defect::Foreign).into());
         }
         header.body.check_size(size.saturating_sub(length)).map_err(bad)?;

@@ -87,7 +87,7 @@ pub(super) async fn compress(encoded: Vec<u8>) -> anyhow::Result<Bytes> {
     Ok(offload(move || Compressor::new()?.compress(&encoded)).await??)
 }
 
-/// The records of a point or a snapshot so far. A clone marks a place to return to.
+/// The records of a point or a full copy so far. A clone marks a place to return to.
 #[derive(Clone)]
 pub(super) struct Records<'a> {
     output: &'a Output,

@@ -56,7 +56,7 @@ struct Range {
 /// Where records are.
 #[derive(Clone, Copy)]
 enum Place<'a> {
-    Snapshot(&'a Header, Part),
+    FullCopy(&'a Header, Part),
     Part(&'a Header, Part),
     Body(&'a Header),
 }
@@ -64,14 +64,14 @@ enum Place<'a> {
 impl Place<'_> {
     fn bytes(self) -> u64 {
         match self {
-            Self::Snapshot(_, part) | Self::Part(_, part) => part.bytes,
+            Self::FullCopy(_, part) | Self::Part(_, part) => part.bytes,
             Self::Body(header) => header.body.bytes,
         }
     }
 
     fn read(self, store: &dyn Store) -> anyhow::Result<Vec<Record>> {
         match self {
-            Self::Snapshot(header, part) | Self::Part(header, part) => {
+            Self::FullCopy(header, part) | Self::Part(header, part) => {
                 read_part(store, header.sequence, part)
             }
             Self::Body(header) => read_body(store, header),
@@ -101,7 +101,7 @@ impl Edits {
                     .fill(header.sequence.number);
             }
             places.extend(
-                header.snapshot.iter().flat_map(|it| &it.parts).map(|part| Place::Snapshot(header, *part)),
+                header.full_copy.iter().flat_map(|it| &it.parts).map(|part| Place::FullCopy(header, *part)),
             );
             places.extend(header.parts.iter().map(|part| Place::Part(header, *part)));
             places.push(Place::Body(header));
@@ -123,7 +123,7 @@ impl Edits {
                             edits.topology = topology;
                             continue;
                         }
-                        (Record::Edits(fragment), Place::Snapshot(..)) => (fragment, true),
+                        (Record::Edits(fragment), Place::FullCopy(..)) => (fragment, true),
                         (Record::Edits(fragment), Place::Part(header, _) | Place::Body(header)) => {
                             let counts =
                                 header.sequence.number >= first[usize::from(fragment.key.slot().get())];
@@ -131,7 +131,7 @@ impl Edits {
                         }
                         (
                             Record::Completion(fragment),
-                            Place::Snapshot(header, _) | Place::Part(header, _) | Place::Body(header),
+                            Place::FullCopy(header, _) | Place::Part(header, _) | Place::Body(header),
                         ) => (
                             fragment,
                             header.sequence == last.sequence

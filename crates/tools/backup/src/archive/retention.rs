@@ -16,17 +16,17 @@ const DELTAS_MAX: u64 = 10_000;
 /// A chain that is being written.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ChainSize {
-    pub snapshot_bytes: u64,
+    pub full_copy_bytes: u64,
     pub deltas: u64,
     pub delta_bytes: u64,
     pub has_edits: bool,
     pub age_ms: u64,
 }
 
-/// A chain ends once its deltas take as long to restore as its snapshot, unless both take next to no time. A cluster that changes also
+/// A chain ends once its deltas take as long to restore as its full copy, unless both take next to no time. A cluster that changes also
 /// gets a base each day, because later only bases are kept.
 pub(super) fn needs_new_base(chain: ChainSize, bytes_min: u64) -> bool {
-    chain.delta_bytes + chain.deltas * FILE_COST_BYTES > chain.snapshot_bytes.max(bytes_min)
+    chain.delta_bytes + chain.deltas * FILE_COST_BYTES > chain.full_copy_bytes.max(bytes_min)
         || chain.deltas >= DELTAS_MAX
         || (chain.has_edits && chain.age_ms >= DAY_MS)
 }

@@ -21,7 +21,7 @@ use crate::remote::RemoteCluster;
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Short enough that another node gets a report before another archiver may take over.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A snapshot takes long, and goes on through any node while the leaders keep its point.
+/// A full copy takes long, and goes on through any node while the leaders keep its point.
 const READ_ATTEMPTS: usize = 3;
 
 /// Each call may be repeated after an error.

@@ -199,7 +199,7 @@ impl Source for Cluster {
         }
         let all = Selection::default();
         let begun = match request.task.clone() {
-            // A snapshot then has several ranges.
+            // A full copy then has several ranges.
             Some(ReadTask::ListPoint { point, keys, .. }) => {
                 return Ok(delta::list(&self.point(point)?, &keys, &all, 2, &NoBlobs)?);
             }

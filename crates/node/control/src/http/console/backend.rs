@@ -52,7 +52,7 @@ impl NodeBackend {
     }
 
     fn account(&self, name: &[u8]) -> Result<Option<Arc<Principal>>, Failure> {
-        let (topology, users) = self.node.access.auth_snapshot();
+        let (topology, users) = self.node.access.topology_and_users();
         users.check().map_err(|_| {
             let message = "this node has not reached its cluster since it started, so it cannot check logins: try \
                 again later, or use another node";

@@ -59,7 +59,7 @@ impl Access {
     }
 
     /// The topology to check a request against, and whether its users are recent enough to authenticate against.
-    pub fn auth_snapshot(&self) -> (Arc<Topology>, UsersKnown) {
+    pub fn topology_and_users(&self) -> (Arc<Topology>, UsersKnown) {
         // This must come first: a topology that was read earlier could still be stale.
         let users = if self.cluster.raft.has_caught_up() { UsersKnown::Yes } else { UsersKnown::No };
         (self.cluster.topology(), users)

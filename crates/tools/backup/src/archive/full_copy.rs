@@ -1,17 +1,17 @@
-//! Writes the snapshot of a chain, a range of keys at a time.
+//! Writes the full copy of a chain, a range of keys at a time.
 
 use rivermark_commands::codec::WireValue;
 use rivermark_types::{KeyPosition, SLOT_COUNT};
 
 use super::capture::Capture;
-use super::format::{Sequence, Snapshot};
+use super::format::{FullCopy, Sequence};
 use super::output::{Output, Records};
 use super::source::Source;
 
 /// A comparison sends one listing to the cluster in one request.
 const LISTING_BYTES_TARGET: usize = 512 << 10;
 
-pub(super) struct SnapshotWriter<'a> {
+pub(super) struct FullCopyWriter<'a> {
     output: &'a Output,
     sequence: Sequence,
     records: Records<'a>,
@@ -19,14 +19,14 @@ pub(super) struct SnapshotWriter<'a> {
     listing: Vec<u8>,
     /// The first position that is not written.
     pub next: Option<KeyPosition>,
-    pub snapshot: Snapshot,
+    pub full_copy: FullCopy,
 }
 
-impl<'a> SnapshotWriter<'a> {
+impl<'a> FullCopyWriter<'a> {
     pub fn new(output: &'a Output, sequence: Sequence) -> Self {
-        let snapshot = Snapshot { reader: rand::random(), ..Snapshot::default() };
+        let full_copy = FullCopy { reader: rand::random(), ..FullCopy::default() };
         let records = Records::new(output, sequence);
-        Self { output, sequence, records, listing: Vec::new(), next: Some(KeyPosition::START), snapshot }
+        Self { output, sequence, records, listing: Vec::new(), next: Some(KeyPosition::START), full_copy }
     }
 
     /// Writes the keys from `next` on. After an error, it has whole ranges of keys.
@@ -46,13 +46,13 @@ impl<'a> SnapshotWriter<'a> {
             listed.iter().for_each(|summary| summary.encode(&mut listing));
             if is_last || listing.len() >= LISTING_BYTES_TARGET {
                 let part = self.output.create_part(self.sequence, std::mem::take(&mut listing)).await?;
-                self.snapshot.listings.push((last, part));
+                self.full_copy.listings.push((last, part));
             }
             (self.records, self.listing) = (records, listing);
             self.next = if is_last { None } else { last.next() };
         }
         self.records.flush().await?;
-        self.snapshot.parts.clone_from(&self.records.parts);
+        self.full_copy.parts.clone_from(&self.records.parts);
         Ok(())
     }
 }
