@@ -14,8 +14,8 @@ use crate::outcome::Losses;
 pub enum PointQuery {
     /// Stops proposing for at most this long.
     Pause { point: u64, limit_ms: u64 },
-    /// Keeps the shard's state as it was paused, and resumes. Of the reader's other points, only `base` stays.
-    Take { point: u64, reader: u64, base: u64 },
+    /// Keeps the shard's state as it was paused, and resumes. Of the reader's other points, only `previous` stays.
+    Take { point: u64, reader: u64, previous: u64 },
     /// Counts as a use of the point, while other shards are still being read.
     Keep { point: u64 },
     /// Asks what the shard's keys become once it has these parts of transactions, and those that it has queued.
@@ -67,7 +67,7 @@ pub struct TakenShard {
     pub slot_epoch: u64,
     /// Empty until the shard's slots have changed.
     pub slots: Vec<(Slot, Slot)>,
-    pub base: BaseState,
+    pub previous: PreviousState,
     pub stored_bytes: u64,
     /// The parts of transactions that it has yet to deliver.
     pub outgoing: Vec<(MessageId, Bytes)>,
@@ -79,7 +79,7 @@ pub struct TakenShard {
 
 /// What a shard knows of the point that the standby has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BaseState {
+pub enum PreviousState {
     /// Its keys must be compared.
     Missing,
     Changed,
@@ -120,7 +120,7 @@ pub struct ReadRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadTask {
     /// The edits that lead from one point to another.
-    Changes { base: u64, point: u64 },
+    Changes { previous: u64, point: u64 },
     /// The edits that lead from the listed keys to a point. With `defers_arrivals`, a long stream that may have been renamed is only
     /// named in [`Page::arrived`].
     Compare { point: u64, keys: KeyRange, listed: Vec<KeySummary>, defers_arrivals: bool },
@@ -168,7 +168,7 @@ pub struct Page {
 wire_enum! {
     PointQuery {
         0 => Pause { point, limit_ms },
-        1 => Take { point, reader, base },
+        1 => Take { point, reader, previous },
         3 => Complete { point, selection, incoming },
         4 => Read { request, slot_epoch },
         2 => Keep { point },
@@ -181,10 +181,10 @@ wire_enum! {
         6 => Unreadable(key), 7 => Mismatch, 8 => Full, 9 => CompletionUnreadable,
     }
 }
-wire_enum! { BaseState { 0 => Missing, 1 => Changed, 2 => Unchanged } }
+wire_enum! { PreviousState { 0 => Missing, 1 => Changed, 2 => Unchanged } }
 wire_enum! {
     ReadTask {
-        0 => Changes { base, point },
+        0 => Changes { previous, point },
         1 => Compare { point, keys, listed, defers_arrivals },
         2 => List { keys, count_max },
         3 => Export(key),
@@ -193,7 +193,7 @@ wire_enum! {
 }
 wire_enum! { KeyRange { 0 => One(key), 1 => Between(first, last) } }
 wire_struct! {
-    TakenShard { slot_epoch, slots, base, stored_bytes, outgoing, held, has_queued_parts, losses }
+    TakenShard { slot_epoch, slots, previous, stored_bytes, outgoing, held, has_queued_parts, losses }
     Selection { patterns, excluded, databases }
     ReadRequest { reading, page, shard, selection, task }
     KeySummary { key, uid, state, spans }

@@ -40,7 +40,7 @@ const SUMMARY_BYTES: usize = 24;
 /// The edits that have not been read yet.
 pub struct Delta {
     new: Keyspace,
-    old: Base,
+    old: OldKeys,
     selection: Selection,
     defers_arrivals: bool,
     /// The keys to look at. The first may have some edits already.
@@ -52,7 +52,7 @@ pub struct Delta {
     page_bytes: usize,
 }
 
-enum Base {
+enum OldKeys {
     Keys(Box<Keyspace>),
     Listed(BTreeMap<StreamKey, KeySummary>),
 }
@@ -61,7 +61,7 @@ impl Delta {
     /// For a copy that equals `old`.
     pub fn since(old: &Machine, new: &Machine, selection: Selection) -> Self {
         let keys = new.keyspace.keys_changed_since(&old.keyspace).into();
-        let old = Base::Keys(Box::new(old.keyspace.clone()));
+        let old = OldKeys::Keys(Box::new(old.keyspace.clone()));
         Self { keys, defers_arrivals: true, ..Self::of(old, new, selection) }
     }
 
@@ -73,10 +73,10 @@ impl Delta {
             KeyRange::One(key) => ([key].into(), None),
             KeyRange::Between(first, last) => (listed.keys().cloned().collect(), Some((first, last))),
         };
-        Self { keys, unvisited, ..Self::of(Base::Listed(listed), new, selection) }
+        Self { keys, unvisited, ..Self::of(OldKeys::Listed(listed), new, selection) }
     }
 
-    fn of(old: Base, new: &Machine, selection: Selection) -> Self {
+    fn of(old: OldKeys, new: &Machine, selection: Selection) -> Self {
         Self {
             new: new.keyspace.clone(),
             old,
@@ -173,7 +173,7 @@ impl Delta {
     }
 }
 
-impl Base {
+impl OldKeys {
     fn get(&self, key: &StreamKey) -> Old<'_> {
         match self {
             Self::Keys(keys) => keys.object(key).map_or(Old::Missing, Old::Object),

@@ -72,17 +72,17 @@ async fn back_up_cluster(
     connecting: ConnectFuture<'_>,
 ) -> anyhow::Result<bool> {
     let started = Instant::now();
-    let base = arguments.since.as_deref().map(|since| open_base(since, path)).transpose()?;
-    let known = base.as_ref().map(BackupFile::catalog).transpose()?.unwrap_or_default();
+    let parent = arguments.since.as_deref().map(|since| open_parent(since, path)).transpose()?;
+    let known = parent.as_ref().map(BackupFile::catalog).transpose()?.unwrap_or_default();
     let destination = Destination::open(path, arguments.replace)?;
     let remote = RemoteCluster::connect_for_backup(connecting, arguments).await?;
-    if let Some(base) =
-        base.as_ref().filter(|base| base.topology.cluster_id() != remote.topology.cluster_id())
+    if let Some(parent) =
+        parent.as_ref().filter(|parent| parent.topology.cluster_id() != remote.topology.cluster_id())
     {
-        bail!("{} is a backup of another cluster: take a full backup first, without --since", base.name);
+        bail!("{} is a backup of another cluster: take a full backup first, without --since", parent.name);
     }
     let name = destination.name.clone();
-    let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())));
+    let writer = Arc::new(Mutex::new(begin(destination, parent.as_ref())));
     let rate = arguments.mib_per_second;
     let partial = arguments.partial;
     let mut source = read_cluster(&remote, known, &writer, &name, rate, partial, Destination::expect).await?;
@@ -138,24 +138,24 @@ fn bytes_in(path: &Path) -> u64 {
 }
 
 /// Opens the backup that the one at `path` is to build on.
-pub(crate) fn open_base(since: &Path, path: &Path) -> anyhow::Result<BackupFile> {
-    let base = BackupFile::open(since, 1)?;
-    let lineage = base.lineage();
+pub(crate) fn open_parent(since: &Path, path: &Path) -> anyhow::Result<BackupFile> {
+    let parent = BackupFile::open(since, 1)?;
+    let lineage = parent.lineage();
     ensure!(
         lineage.len() < CHAIN_FILES_MAX,
         "{} ends a chain of {CHAIN_FILES_MAX} backups, which is the limit: make a full backup, without --since",
-        base.name
+        parent.name
     );
     if (path.is_file() || is_url(path))
         && BackupFile::open(path, 1).is_ok_and(|old| lineage.starts_with(&old.lineage()))
     {
         bail!("the new backup would build on {}, so it needs another name", path.display());
     }
-    Ok(base)
+    Ok(parent)
 }
 
-fn begin(destination: Destination, base: Option<&BackupFile>) -> Writer<Destination> {
-    Writer::new(destination, rand::random(), base.map(BackupFile::lineage).unwrap_or_default())
+fn begin(destination: Destination, parent: Option<&BackupFile>) -> Writer<Destination> {
+    Writer::new(destination, rand::random(), parent.map(BackupFile::lineage).unwrap_or_default())
 }
 
 fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Instant) -> anyhow::Result<()> {

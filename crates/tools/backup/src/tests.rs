@@ -84,9 +84,9 @@ fn back_up_with(
     id: u64,
     since: Option<&Vec<u8>>,
 ) -> std::io::Result<Vec<u8>> {
-    let base = since.map(|bytes| open(bytes).expect("a backup"));
-    let known = base.as_ref().map(|base| base.catalog().expect("a catalog")).unwrap_or_default();
-    let mut writer = Writer::new(Vec::new(), id, base.map(|base| base.lineage()).unwrap_or_default());
+    let parent = since.map(|bytes| open(bytes).expect("a backup"));
+    let known = parent.as_ref().map(|parent| parent.catalog().expect("a catalog")).unwrap_or_default();
+    let mut writer = Writer::new(Vec::new(), id, parent.map(|parent| parent.lineage()).unwrap_or_default());
     cut(
         machine.snapshot().stream_images(),
         known.streams().map(|listed| listed.expect("in memory")),

@@ -114,10 +114,10 @@ impl Follower {
         state: CopyState,
     ) -> Result<Copied, Failure<S::Error>> {
         let selection = self.options.selection.clone();
-        let base = if self.must_compare { 0 } else { state.point };
+        let previous = if self.must_compare { 0 } else { state.point };
         let request = PointRequest {
             reader: self.options.reader,
-            base,
+            previous,
             selection: selection.clone(),
             failures: self.failures,
             keep: None,
@@ -132,7 +132,7 @@ impl Follower {
         let transfer = Transfer::new(sites, &selection, &point, registration.epoch, !state.is_complete);
         transfer.bytes_beyond_limits.set(bytes_beyond_limits(state, self.copied_bytes, point.stored_bytes));
         let staged = tokio::select! {
-            staged = transfer.run(base) => staged,
+            staged = transfer.run(previous) => staged,
             never = keep(sites, PointRequest { keep: Some(point.id), ..request }) => match never {},
         };
         self.needs_new_id = staged.is_ok() || transfer.has_written.get();

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rivermark_commands::codec::{Reader, WireValue, wire_enum, wire_struct};
 use rivermark_commands::command::Fragment;
 use rivermark_commands::outcome::Losses;
-use rivermark_commands::point::{BaseState, PointError, Selection};
+use rivermark_commands::point::{PointError, PreviousState, Selection};
 use rivermark_types::{ShardId, Slot, StreamKey, UnixMillis};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub struct PointRequest {
     /// The same for all followers of one standby. The source keeps two points for each reader.
     pub reader: u64,
     /// The point that the standby has, or 0.
-    pub base: u64,
+    pub previous: u64,
     pub selection: Selection,
     /// How many attempts in a row have failed. Each makes the source try harder, at more cost to its clients.
     pub failures: u32,
@@ -39,7 +39,7 @@ pub struct Point {
 pub struct PointShard {
     pub shard: ShardId,
     pub slots: Vec<(Slot, Slot)>,
-    pub base: BaseState,
+    pub previous: PreviousState,
     pub losses: Losses,
 }
 
@@ -82,9 +82,9 @@ enum Reply {
 }
 
 wire_struct! {
-    PointRequest { reader, base, selection, failures, keep }
+    PointRequest { reader, previous, selection, failures, keep }
     Point { id, cluster_id, time, paused_us, stored_bytes, shards, completion }
-    PointShard { shard, slots, base, losses }
+    PointShard { shard, slots, previous, losses }
     StageRequest { epoch, point, change }
     CommitRequest { follower, point, time, lag_ms, completion, staged }
 }

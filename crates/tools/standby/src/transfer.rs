@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_commands::command::Fragment;
 use rivermark_commands::point::{
-    BaseState, KeyRange, KeySummary, Page, PointError, ReadRequest, ReadTask, Selection,
+    KeyRange, KeySummary, Page, PointError, PreviousState, ReadRequest, ReadTask, Selection,
 };
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey, StreamUid};
 
@@ -62,10 +62,10 @@ impl<'a, S: Sites> Transfer<'a, S> {
         }
     }
 
-    /// Stages all edits. The standby has the point `base`, as far as the source's shards know it.
-    pub async fn run(&self, base: u64) -> Done<S> {
+    /// Stages all edits. The standby has the point `previous`, as far as the source's shards know it.
+    pub async fn run(&self, previous: u64) -> Done<S> {
         let shards = stream::iter(&self.point.shards).map(Ok);
-        shards.try_for_each_concurrent(READINGS_AT_ONCE, |shard| self.copy_shard(shard, base)).await?;
+        shards.try_for_each_concurrent(READINGS_AT_ONCE, |shard| self.copy_shard(shard, previous)).await?;
         let arrived = stream::iter(self.arrived.take()).map(Ok);
         arrived
             .try_for_each_concurrent(READINGS_AT_ONCE, |(shard, key, uid)| self.copy_arrival(shard, key, uid))
@@ -91,13 +91,15 @@ impl<'a, S: Sites> Transfer<'a, S> {
 
     async fn copy_shard(
         &self,
-        PointShard { shard, slots, base: state, .. }: &PointShard,
-        base: u64,
+        PointShard { shard, slots, previous: state, .. }: &PointShard,
+        previous: u64,
     ) -> Done<S> {
         match state {
-            BaseState::Unchanged => {}
-            BaseState::Changed => self.copy(*shard, ReadTask::Changes { base, point: self.point.id }).await?,
-            BaseState::Missing => {
+            PreviousState::Unchanged => {}
+            PreviousState::Changed => {
+                self.copy(*shard, ReadTask::Changes { previous, point: self.point.id }).await?
+            }
+            PreviousState::Missing => {
                 for (first, last) in slots.iter().copied().map(positions_of) {
                     let mut next = Some(first);
                     while let Some(from) = next.filter(|from| *from <= last) {

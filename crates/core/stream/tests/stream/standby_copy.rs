@@ -19,14 +19,14 @@ pub struct StandbyCopy {
     pub machine: Machine,
     /// A replica that restarts, and so has its entries in files.
     cold: Host,
-    base: Option<Machine>,
+    previous: Option<Machine>,
     point: u64,
 }
 
 impl StandbyCopy {
     pub fn new(settings: Settings) -> Self {
         let cold = Host::new(streams_with_sections_of::<2>());
-        let mut copy = Self { machine: cold.machine.clone(), cold, base: None, point: 0 };
+        let mut copy = Self { machine: cold.machine.clone(), cold, previous: None, point: 0 };
         copy.apply(0, Command::Configure(settings));
         copy.apply(0, Command::Version(versions::POINTS));
         copy.apply(0, Command::SetRole(AssignedRole { role: Role::Standby { follower: 7 }, epoch: EPOCH }));
@@ -38,8 +38,8 @@ impl StandbyCopy {
         self.point += 1;
         let point = self.point;
         let before = summaries(&self.machine);
-        let delta = match self.base.replace(source.clone()).filter(|_| !point.is_multiple_of(3)) {
-            Some(base) => Delta::since(&base, source, Selection::default()),
+        let delta = match self.previous.replace(source.clone()).filter(|_| !point.is_multiple_of(3)) {
+            Some(previous) => Delta::since(&previous, source, Selection::default()),
             None => Delta::compared(before.clone(), all_keys(), source, Selection::default()),
         };
         let mut delta = delta.deferring_arrivals(false).with_page_bytes(PAGE_BYTES[point as usize % 4]);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use rivermark_commands::point::{
-    Answer, BaseState, KeyRange, PointError, PointQuery, ReadRequest, ReadTask, Selection, TakenShard,
+    Answer, KeyRange, PointError, PointQuery, PreviousState, ReadRequest, ReadTask, Selection, TakenShard,
 };
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{HeldImage, RaftNode, Replica, WritePause, drop_in_background, offload};
@@ -71,8 +71,8 @@ impl Points {
                 self.state.lock().pauses.insert((shard, point), (pause, replica.leadership().borrow().term));
                 Ok(Answer::Done)
             }
-            PointQuery::Take { point, reader, base } => {
-                self.take(replica, point, reader, base).await.map(Answer::Taken)
+            PointQuery::Take { point, reader, previous } => {
+                self.take(replica, point, reader, previous).await.map(Answer::Taken)
             }
             PointQuery::Keep { point } => self.state.lock().image((shard, point)).map(|_| Answer::Done),
             PointQuery::Complete { point, selection, incoming } => {
@@ -98,7 +98,7 @@ impl Points {
         replica: &Arc<Replica>,
         point: u64,
         reader: u64,
-        base: u64,
+        previous: u64,
     ) -> Result<TakenShard, PointError> {
         let shard = replica.shard();
         let (mut pause, term) =
@@ -120,18 +120,18 @@ impl Points {
             return Err(PointError::KeyInTransit);
         }
         let mut state = self.state.lock();
-        state.forget(|key, held| key.0 == shard && held.reader == reader && key.1 != base);
-        let base = match state.image((shard, base)) {
-            Ok(base) if !image.continues(&base) => BaseState::Missing,
-            Ok(base) if image.machine.has_keys_of(&base.machine) => BaseState::Unchanged,
-            Ok(_) => BaseState::Changed,
-            Err(_) => BaseState::Missing,
+        state.forget(|key, held| key.0 == shard && held.reader == reader && key.1 != previous);
+        let previous = match state.image((shard, previous)) {
+            Ok(previous) if !image.continues(&previous) => PreviousState::Missing,
+            Ok(previous) if image.machine.has_keys_of(&previous.machine) => PreviousState::Unchanged,
+            Ok(_) => PreviousState::Changed,
+            Err(_) => PreviousState::Missing,
         };
         let now = Instant::now();
         let held = Held { image: Arc::clone(&image), reader, taken_at: now, used_at: now, counted: None };
         state.held.insert((shard, point), held);
         drop(state);
-        Ok(describe(&image.machine, base))
+        Ok(describe(&image.machine, previous))
     }
 
     async fn read(
@@ -182,8 +182,8 @@ impl State {
                 .ok_or(PointError::Migrating)
         };
         Ok(match task {
-            ReadTask::Changes { base, point } => {
-                let (old, new) = (self.image((shard, base))?, self.image((shard, point))?);
+            ReadTask::Changes { previous, point } => {
+                let (old, new) = (self.image((shard, previous))?, self.image((shard, point))?);
                 (Some(point), Work::changes(old, new, selection))
             }
             ReadTask::Compare { point, keys, listed, defers_arrivals } => {
@@ -216,7 +216,7 @@ impl State {
     }
 }
 
-fn describe(machine: &Machine, base: BaseState) -> TakenShard {
+fn describe(machine: &Machine, previous: PreviousState) -> TakenShard {
     let parts = machine.pending_messages(usize::MAX).into_iter().filter_map(|(id, message)| match message {
         OutboxMessage::Part(part) => Some((id, part)),
         _ => None,
@@ -224,7 +224,7 @@ fn describe(machine: &Machine, base: BaseState) -> TakenShard {
     TakenShard {
         slot_epoch: machine.slot_epoch(),
         slots: machine.bounds().slots.clone(),
-        base,
+        previous,
         stored_bytes: machine.memory_bytes() as u64,
         outgoing: parts.collect(),
         held: machine.held_dead_letters(),

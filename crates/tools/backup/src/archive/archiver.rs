@@ -449,8 +449,8 @@ impl<'a, S: Source> Archiver<'a, S> {
         self.chain_changed.notify_one();
     }
 
-    async fn take(&self, reader: u64, base: u64, failures: u32) -> anyhow::Result<Point> {
-        self.source.take(&PointRequest { base, failures, ..point_request(reader) }).await
+    async fn take(&self, reader: u64, previous: u64, failures: u32) -> anyhow::Result<Point> {
+        self.source.take(&PointRequest { previous, failures, ..point_request(reader) }).await
     }
 
     /// Keeps the cluster from giving up these points during some work. Not while the store fails, because a point keeps the disk space of

@@ -1,7 +1,7 @@
 //! Reads the keys of a point, or its changes, from the cluster into records.
 
 use anyhow::Context;
-use rivermark_commands::point::{BaseState, KeyRange, KeySummary, ReadRequest, ReadTask, Selection};
+use rivermark_commands::point::{KeyRange, KeySummary, PreviousState, ReadRequest, ReadTask, Selection};
 use rivermark_standby::messages::Point;
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 use tokio::time::{Instant, sleep_until};
@@ -55,13 +55,19 @@ impl<S: Source> Capture<'_, S> {
     ) -> anyhow::Result<Vec<(Slot, Slot)>> {
         let mut missing = Vec::new();
         for shard in &self.point.shards {
-            match shard.base {
-                BaseState::Unchanged => {}
-                BaseState::Missing => missing.extend(shard.slots.iter().map(|slots| (shard.shard, *slots))),
-                BaseState::Changed => {
+            match shard.previous {
+                PreviousState::Unchanged => {}
+                PreviousState::Missing => {
+                    missing.extend(shard.slots.iter().map(|slots| (shard.shard, *slots)))
+                }
+                PreviousState::Changed => {
                     // A restore handles each slot apart, so it cannot take a renamed stream from its former key.
                     for key in self
-                        .add_edits(shard.shard, ReadTask::Changes { base: parent, point: self.point.id }, out)
+                        .add_edits(
+                            shard.shard,
+                            ReadTask::Changes { previous: parent, point: self.point.id },
+                            out,
+                        )
                         .await?
                     {
                         self.compare(shard.shard, KeyRange::One(key), Vec::new(), out).await?;

@@ -40,9 +40,9 @@ pub(super) trait Source {
     async fn report(&self, report: wire::ArchiveReport) -> Result<Option<wire::OtherArchiver>, Status>;
 }
 
-/// Asks for a point of all keys, without a base.
+/// Asks for a point of all keys, without a previous one.
 pub(super) fn point_request(reader: u64) -> PointRequest {
-    PointRequest { reader, base: 0, selection: Selection::default(), failures: 0, keep: None }
+    PointRequest { reader, previous: 0, selection: Selection::default(), failures: 0, keep: None }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{MissingKey, NewEntryId, Settings, XAdd};
 use rivermark_commands::point::{
-    BaseState, KeyRange, KeySummary, Page, PointError, ReadRequest, ReadTask, Selection,
+    KeyRange, KeySummary, Page, PointError, PreviousState, ReadRequest, ReadTask, Selection,
 };
 use rivermark_commands::{Batch, Blobs, Command, Fields, NoBlobs, PartBuilder};
 use rivermark_standby::messages::{Point, PointRequest, PointShard};
@@ -180,14 +180,14 @@ impl Source for Cluster {
             }
         }
         let (id, machine) = (self.hour() + 1, self.machine.borrow().clone());
-        let base = match self.point(request.base) {
-            Ok(base) if machine.has_keys_of(&base) => BaseState::Unchanged,
-            Ok(_) => BaseState::Changed,
-            Err(_) => BaseState::Missing,
+        let previous = match self.point(request.previous) {
+            Ok(previous) if machine.has_keys_of(&previous) => PreviousState::Unchanged,
+            Ok(_) => PreviousState::Changed,
+            Err(_) => PreviousState::Missing,
         };
         let slots = vec![(Slot::new(0).unwrap(), Slot::new(SLOT_COUNT - 1).unwrap())];
         let shards =
-            vec![PointShard { shard: ShardId::new(1), slots, base, losses: machine.losses().clone() }];
+            vec![PointShard { shard: ShardId::new(1), slots, previous, losses: machine.losses().clone() }];
         self.points.borrow_mut().insert(id, machine);
         Ok(Point { id, time: self.now(), shards, ..Point::default() })
     }
@@ -203,8 +203,8 @@ impl Source for Cluster {
             Some(ReadTask::ListPoint { point, keys, .. }) => {
                 return Ok(delta::list(&self.point(point)?, &keys, &all, 2, &NoBlobs)?);
             }
-            Some(ReadTask::Changes { base, point }) => {
-                Some(Delta::since(&self.point(base)?, &self.point(point)?, all))
+            Some(ReadTask::Changes { previous, point }) => {
+                Some(Delta::since(&self.point(previous)?, &self.point(point)?, all))
             }
             Some(ReadTask::Compare { point, keys, listed, .. }) => {
                 Some(Delta::compared(listed, keys, &self.point(point)?, all))

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
-use crate::backup::{CHAIN_FILES_MAX, open_base};
+use crate::backup::{CHAIN_FILES_MAX, open_parent};
 use crate::destination::Destination;
 
 #[test]
@@ -47,13 +47,13 @@ fn a_chain_has_a_limit_and_does_not_overwrite_itself() -> anyhow::Result<()> {
     };
     let new = directory.path().join("new");
     let last_but_one = write(CHAIN_FILES_MAX - 1)?;
-    open_base(&last_but_one, &new)?;
+    open_parent(&last_but_one, &new)?;
     assert!(
-        open_base(&write(CHAIN_FILES_MAX)?, &new)
+        open_parent(&write(CHAIN_FILES_MAX)?, &new)
             .is_err_and(|error| error.to_string().contains("make a full backup"))
     );
     assert!(
-        open_base(&last_but_one, &write(1)?)
+        open_parent(&last_but_one, &write(1)?)
             .is_err_and(|error| error.to_string().contains("needs another name"))
     );
     Ok(())

@@ -91,17 +91,18 @@ async fn take_shards(
     shards: &Shards,
     involved: &[ShardId],
     point: u64,
-    &PointRequest { reader, base, failures, .. }: &PointRequest,
+    &PointRequest { reader, previous, failures, .. }: &PointRequest,
 ) -> Result<(UnixMillis, BTreeMap<ShardId, TakenShard>), Failure> {
     let limit_ms = FIRST_PAUSE_MS << failures.min(u8::BITS);
     try_join_all(involved.iter().map(|shard| ask(shards, *shard, PointQuery::Pause { point, limit_ms })))
         .await?;
     let time = cluster.raft.now();
-    let take =
-        async |shard: &ShardId| match ask(shards, *shard, PointQuery::Take { point, reader, base }).await? {
-            Answer::Taken(taken) => Ok((*shard, taken)),
-            _ => Err(Failure::from(ReplyError::OutcomeUnknown)),
-        };
+    let take = async |shard: &ShardId| match ask(shards, *shard, PointQuery::Take { point, reader, previous })
+        .await?
+    {
+        Answer::Taken(taken) => Ok((*shard, taken)),
+        _ => Err(Failure::from(ReplyError::OutcomeUnknown)),
+    };
     // Each leader resumes when it is asked, so all are asked even if one has failed.
     Ok((time, join_all(involved.iter().map(take)).await.into_iter().collect::<Result<_, _>>()?))
 }
@@ -109,7 +110,7 @@ async fn take_shards(
 /// `None` unless every slot is in exactly one shard. Between two steps of a migration, some are in none.
 fn slots_of(topology: &Topology, taken: &BTreeMap<ShardId, TakenShard>) -> Option<Vec<PointShard>> {
     let mut parts = Vec::new();
-    for (&shard, TakenShard { slot_epoch, slots, base, losses, .. }) in taken {
+    for (&shard, TakenShard { slot_epoch, slots, previous, losses, .. }) in taken {
         let slots = match *slot_epoch {
             0 => topology
                 .shard(shard)?
@@ -122,7 +123,7 @@ fn slots_of(topology: &Topology, taken: &BTreeMap<ShardId, TakenShard>) -> Optio
             later if later > topology.epoch() => return None,
             _ => slots.clone(),
         };
-        parts.push(PointShard { shard, slots, base: *base, losses: losses.clone() });
+        parts.push(PointShard { shard, slots, previous: *previous, losses: losses.clone() });
     }
     let mut ranges: Vec<_> = parts.iter().flat_map(|part| &part.slots).collect();
     ranges.sort_unstable();
