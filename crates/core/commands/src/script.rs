@@ -73,7 +73,7 @@ pub struct ScriptLimits {
 /// How far a script's limits grow while it works through existing data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Extension {
-    /// They are never below the base limits.
+    /// They are never below the initial limits.
     pub caps: ScriptLimits,
     /// Changes whenever an operator sets a limit at the client's node.
     pub revision: u64,

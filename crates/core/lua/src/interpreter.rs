@@ -57,7 +57,7 @@ pub struct Invocation<'a> {
     /// The protocol of the reply.
     pub protocol: Protocol,
     pub seed: u64,
-    /// The base limit on its CPU time, and the cap on that of its command.
+    /// The initial limit on its CPU time, and the cap on that of its command.
     pub time: (Duration, Duration),
 }
 
@@ -144,14 +144,14 @@ impl Interpreter {
 
     fn within<T>(
         &mut self,
-        (base, cap): (Duration, Duration),
+        (initial, cap): (Duration, Duration),
         allowance: Allowance,
         work: impl FnOnce(&mut Sandbox, &Watchdog) -> Result<T>,
     ) -> std::result::Result<std::result::Result<T, String>, ScriptLimit> {
         let watchdog = &self.watchdog;
         let sandbox =
             self.sandbox.get_or_insert_with(|| Sandbox::new(watchdog).expect("the sandbox is valid Lua"));
-        watchdog.begin_script(&sandbox.lua, base, cap);
+        watchdog.begin_script(&sandbox.lua, initial, cap);
         let result =
             watchdog.allow(&sandbox.lua, allowance).and_then(|()| with_stack(|| work(sandbox, watchdog)));
         let lacks_memory = matches!(result.as_ref().map_err(root_cause), Err(Error::MemoryError(_)));

@@ -86,11 +86,11 @@ impl Watchdog {
         *self.command() = RunningCommand { kill_switch, ..RunningCommand::default() };
     }
 
-    pub fn begin_script(&self, lua: &Lua, base: Duration, cap: Duration) {
+    pub fn begin_script(&self, lua: &Lua, initial: Duration, cap: Duration) {
         let (cpu, now) = ((self.clocks.cpu)(), (self.clocks.elapsed)());
         let mut command = self.command();
         let (cpu_began, _) = *command.began.get_or_insert((cpu, now));
-        command.timer.begin_script(cpu.saturating_sub(cpu_began), base, cap);
+        command.timer.begin_script(cpu.saturating_sub(cpu_began), initial, cap);
         // Many short scripts must not pass the cap without a sample.
         let is_late = cpu.saturating_sub(cpu_began) > cap;
         self.next_sample_us.store(if is_late { 0 } else { micros(now + SAMPLE_INTERVAL) }, Relaxed);

@@ -1,6 +1,6 @@
 //! Decides when a script has had its time.
 //!
-//! A script begins with the base limit, and earns more through its work. It can never save up more than the base limit, so one that
+//! A script begins with the initial limit, and earns more through its work. It can never save up more than the initial limit, so one that
 //! stops earning ends within that, however much it has done before.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ const ELAPSED_FACTOR_MAX: u32 = 20;
 /// The CPU time of one command: a script, or a transaction with scripts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timer {
-    base: Duration,
+    initial: Duration,
     cap: Duration,
     deadline: Duration,
     used: Duration,
@@ -21,27 +21,27 @@ pub struct Timer {
 }
 
 impl Timer {
-    /// Each script of a transaction has the base limit for itself, as far as the cap allows.
-    pub(crate) fn begin_script(&mut self, used: Duration, base: Duration, cap: Duration) {
-        *self = Self { base, cap, deadline: (used + base).min(cap), used, earned: self.earned };
+    /// Each script of a transaction has the initial limit for itself, as far as the cap allows.
+    pub(crate) fn begin_script(&mut self, used: Duration, initial: Duration, cap: Duration) {
+        *self = Self { initial, cap, deadline: (used + initial).min(cap), used, earned: self.earned };
     }
 
     /// All three times count from the beginning of the command.
     pub(crate) fn is_over(&mut self, used: Duration, elapsed: Duration, earned: Duration) -> bool {
         let new = earned.saturating_sub(self.earned);
-        self.deadline = (self.deadline + new).min(used + self.base).min(self.cap);
+        self.deadline = (self.deadline + new).min(used + self.initial).min(self.cap);
         self.earned = self.earned.max(earned);
         self.used = used;
         used > self.deadline || elapsed > ELAPSED_GRACE + used * ELAPSED_FACTOR_MAX
     }
 
-    /// Whether the command has used noticeably more than the base limit.
+    /// Whether the command has used noticeably more than the initial limit.
     pub fn was_extended(&self) -> bool {
-        self.deadline.min(self.used) > self.base + self.base / 10
+        self.deadline.min(self.used) > self.initial + self.initial / 10
     }
 
     pub fn is_at_cap(&self) -> bool {
-        self.cap > self.base && self.used > self.cap
+        self.cap > self.initial && self.used > self.cap
     }
 }
 
@@ -49,7 +49,7 @@ impl Timer {
 mod tests {
     use super::*;
 
-    /// When a script ends that has earned so many milliseconds after each of its CPU time, with a base of 1 s and a cap of 60 s.
+    /// When a script ends that has earned so many milliseconds after each of its CPU time, with an initial limit of 1 s and a cap of 60 s.
     fn end_ms(earned_ms: impl Fn(u64) -> u64) -> (u64, Timer) {
         let ms = Duration::from_millis;
         let mut timer = Timer::default();
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_ends_one_base_limit_after_its_last_progress_or_at_the_cap() {
+    fn a_script_ends_one_initial_limit_after_its_last_progress_or_at_the_cap() {
         let (end, timer) = end_ms(|_| 0);
         assert_eq!((end, timer.was_extended(), timer.is_at_cap()), (1010, false, false));
         let (end, timer) = end_ms(|_| 1_000_000);

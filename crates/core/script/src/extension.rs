@@ -36,32 +36,32 @@ pub(crate) fn time_for(work_bytes: usize) -> Duration {
 
 /// The limits of one script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Grant {
-    pub base: ScriptLimits,
+pub(crate) struct Budget {
+    pub initial: ScriptLimits,
     pub caps: ScriptLimits,
     pub output_bytes: usize,
     pub is_withheld: bool,
 }
 
-impl Grant {
+impl Budget {
     /// `spare_bytes` is the memory that the machine has left.
     pub fn new(
-        base: ScriptLimits,
+        initial: ScriptLimits,
         extension: Option<Extension>,
         is_withheld: bool,
         spare_bytes: usize,
     ) -> Self {
         let Some(Extension { caps, .. }) = extension.filter(|_| !is_withheld) else {
-            return Self { base, caps: base, output_bytes: SCRIPT_OUTPUT_BYTES_MAX, is_withheld };
+            return Self { initial, caps: initial, output_bytes: SCRIPT_OUTPUT_BYTES_MAX, is_withheld };
         };
         let memory_bytes =
-            caps.memory_bytes.min((spare_bytes / COPIES_OF_MEMORY) as u64).max(base.memory_bytes);
+            caps.memory_bytes.min((spare_bytes / COPIES_OF_MEMORY) as u64).max(initial.memory_bytes);
         let output_bytes = if caps.memory_bytes < SCRIPT_MEMORY_BYTES_DEFAULT {
             SCRIPT_OUTPUT_BYTES_MAX
         } else {
             (spare_bytes / COPIES_OF_OUTPUT).clamp(SCRIPT_OUTPUT_BYTES_MAX, EXTENDED_OUTPUT_BYTES_MAX)
         };
-        Self { base, caps: ScriptLimits { memory_bytes, ..caps }, output_bytes, is_withheld }
+        Self { initial, caps: ScriptLimits { memory_bytes, ..caps }, output_bytes, is_withheld }
     }
 
     /// The rejection for the client, and whether the script has wasted an extension. It had earned `memory_bytes` by then.
@@ -69,18 +69,18 @@ impl Grant {
         let Rejection::ScriptExceeded(limit) = rejection else {
             return (rejection, timer.was_extended());
         };
-        let base_bytes = self.base.memory_bytes;
+        let initial_bytes = self.initial.memory_bytes;
         let (was_extended, is_at_cap) = match limit {
             ScriptLimit::Time => (false, timer.is_at_cap()),
             ScriptLimit::Memory => (
-                memory_bytes > base_bytes + base_bytes / 10,
-                memory_bytes > base_bytes && memory_bytes == self.caps.memory_bytes,
+                memory_bytes > initial_bytes + initial_bytes / 10,
+                memory_bytes > initial_bytes && memory_bytes == self.caps.memory_bytes,
             ),
             ScriptLimit::Output => (false, self.output_bytes > SCRIPT_OUTPUT_BYTES_MAX),
             ScriptLimit::Depth => (false, false),
         };
         let rejection = if self.is_withheld {
-            Rejection::ScriptExceededBase(limit)
+            Rejection::ScriptExceededInitial(limit)
         } else if is_at_cap {
             Rejection::ScriptExceededCap(limit)
         } else {

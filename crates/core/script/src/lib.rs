@@ -32,7 +32,7 @@ use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard, SizeLimits,
 use rivermark_types::StreamKey;
 
 use crate::calls::Calls;
-use crate::extension::{Grant, ScriptId, Shortage, Withheld};
+use crate::extension::{Budget, ScriptId, Shortage, Withheld};
 pub use crate::refusal::{Cause, Refusal};
 pub use crate::sources::Sources;
 
@@ -84,7 +84,7 @@ struct BatchRun<'a> {
 struct LastScript {
     id: ScriptId,
     first_key: Option<StreamKey>,
-    grant: Grant,
+    budget: Budget,
     /// The limit on its memory when it ended.
     memory_bytes: u64,
 }
@@ -184,7 +184,7 @@ impl ScriptRunner for ShardRunner {
 
 impl ShardRunner {
     /// Decides on the limits of a script, and gives the shard those that it enforces.
-    fn grant(&self, id: &ScriptId, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Grant {
+    fn budget(&self, id: &ScriptId, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Budget {
         let runner = &self.runner;
         let now = runner.now();
         let shortage = shard.shortage();
@@ -192,14 +192,14 @@ impl ShardRunner {
         // It may be a follower that is short of memory.
         let spare_bytes =
             if shortage == Some(Rejection::MemoryShort) { 0 } else { runner.spare_bytes.load(Relaxed) };
-        let grant = Grant::new(call.limits, call.extension, is_withheld, spare_bytes);
+        let budget = Budget::new(call.limits, call.extension, is_withheld, spare_bytes);
         let mut known = self.shortage.lock().expect("no holder panics");
         shard.set_limits(SizeLimits {
-            memory_bytes: (grant.base.memory_bytes as usize, grant.caps.memory_bytes as usize),
-            output_bytes: grant.output_bytes,
+            memory_bytes: (budget.initial.memory_bytes as usize, budget.caps.memory_bytes as usize),
+            output_bytes: budget.output_bytes,
             stored_bytes_when_short: known.stored_bytes_max(shortage.is_some(), shard.stored_bytes(), now),
         });
-        grant
+        budget
     }
 }
 
@@ -223,7 +223,7 @@ impl Interpret for BatchRun<'_> {
 
     fn run(&mut self, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Result<Outcome, Abort> {
         let id = ScriptId::of(call);
-        let grant = self.shard.grant(&id, call, shard);
+        let budget = self.shard.budget(&id, call, shard);
         let invocation = Invocation {
             script: &Script { hash: id.hash.clone(), source: self.sources[&id.hash].clone() },
             function: call.function.as_deref(),
@@ -231,7 +231,7 @@ impl Interpret for BatchRun<'_> {
             arguments: call.arguments.iter().map(|argument| &argument[..]).collect(),
             protocol: if call.caller.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
             seed: call.seed,
-            time: (Duration::from_millis(grant.base.time_ms), Duration::from_millis(grant.caps.time_ms)),
+            time: (Duration::from_millis(budget.initial.time_ms), Duration::from_millis(budget.caps.time_ms)),
         };
         let Worker { interpreter, permissions } = self.worker;
         let permissions = call.caller.user.as_ref().map(|(_, encoded)| permissions_of(permissions, encoded));
@@ -241,7 +241,7 @@ impl Interpret for BatchRun<'_> {
         let is_killed = self.kill_switch.end_script();
         let report = calls.finish();
         let memory_bytes = shard.earned().memory_bytes as u64;
-        self.last = Some(LastScript { id, first_key: call.keys.first().cloned(), grant, memory_bytes });
+        self.last = Some(LastScript { id, first_key: call.keys.first().cloned(), budget, memory_bytes });
         if is_killed {
             let known_to_router = if call.extension.is_some() {
                 Abort::Refused(Rejection::ScriptKilled)
@@ -255,14 +255,14 @@ impl Interpret for BatchRun<'_> {
 
     fn refuse(&mut self, rejection: Rejection) -> Rejection {
         let runner = &self.shard.runner;
-        let Some(LastScript { id, first_key, grant, memory_bytes }) = self.last.take() else {
+        let Some(LastScript { id, first_key, budget, memory_bytes }) = self.last.take() else {
             return rejection;
         };
         if rejection.defers() || self.kill_switch.is_cancelled() {
             return rejection;
         }
         let (rejection, has_wasted_extension) =
-            grant.judge(rejection, self.worker.interpreter.timer(), memory_bytes);
+            budget.judge(rejection, self.worker.interpreter.timer(), memory_bytes);
         if has_wasted_extension {
             runner.withheld.lock().expect("no holder panics").insert(&id, runner.now());
         }

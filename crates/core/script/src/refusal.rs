@@ -47,7 +47,7 @@ impl Cause {
             Rejection::ScriptExceededCap(ScriptLimit::Memory) => Self::ExtendedMemory,
             Rejection::ScriptExceeded(limit)
             | Rejection::ScriptExceededCap(limit)
-            | Rejection::ScriptExceededBase(limit) => match limit {
+            | Rejection::ScriptExceededInitial(limit) => match limit {
                 ScriptLimit::Time => Self::Time,
                 ScriptLimit::Memory => Self::Memory,
                 ScriptLimit::Output => Self::Output,

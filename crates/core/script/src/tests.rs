@@ -11,7 +11,7 @@ use rivermark_types::{SLOT_COUNT, SessionId, Slot, UnixMillis, versions};
 use super::*;
 
 const TICK_US: u64 = 100;
-const BASE: ScriptLimits = ScriptLimits { time_ms: 100, memory_bytes: 1 << 20 };
+const INITIAL: ScriptLimits = ScriptLimits { time_ms: 100, memory_bytes: 1 << 20 };
 const CAPS: ScriptLimits = ScriptLimits { time_ms: 5000, memory_bytes: 256 << 20 };
 
 const MOVE_ALL: &str = "while redis.call('LMOVE', 'due', 'ready', 'LEFT', 'RIGHT') do end";
@@ -120,7 +120,7 @@ fn call(source: &str) -> Command {
         is_read_only: false,
         ignores_maxmemory: false,
         is_router_full: false,
-        limits: BASE,
+        limits: INITIAL,
         extension: Some(Extension { caps: CAPS, revision: 0 }),
         seed: 0,
         caller: Caller::default(),
@@ -140,13 +140,13 @@ fn a_script_that_works_through_a_backlog_gets_more_time_and_memory() {
     let mut leader = Leader::with_backlog(3000);
     assert_eq!(leader.run("return #redis.call('LRANGE', 'due', 0, -1)").unwrap(), ":3000");
     let (result, ms) = leader.time(MOVE_ALL);
-    assert!(result.is_ok() && ms > 3 * BASE.time_ms, "{result:?} after {ms} ms");
+    assert!(result.is_ok() && ms > 3 * INITIAL.time_ms, "{result:?} after {ms} ms");
     assert_eq!(leader.run(COUNT).unwrap(), "0 3000");
     assert_eq!(leader.causes(), []);
 }
 
 #[test]
-fn an_endless_loop_ends_at_the_base_limit_and_writes_nothing_whatever_it_calls() {
+fn an_endless_loop_ends_at_the_initial_limit_and_writes_nothing_whatever_it_calls() {
     let mut leader = Leader::with_backlog(1000);
     for body in [
         "",
@@ -157,7 +157,7 @@ fn an_endless_loop_ends_at_the_base_limit_and_writes_nothing_whatever_it_calls()
     ] {
         let (result, ms) = leader.time(&format!("while true do {body} end"));
         assert_eq!(result, Err(Rejection::ScriptExceeded(ScriptLimit::Time)), "{body}");
-        assert!(ms < BASE.time_ms * 3 / 2, "{body}: {ms} ms");
+        assert!(ms < INITIAL.time_ms * 3 / 2, "{body}: {ms} ms");
     }
     assert_eq!(leader.run(COUNT).unwrap(), "1000 0");
     assert_eq!(leader.causes(), [Cause::Time; 5]);
@@ -167,10 +167,10 @@ fn an_endless_loop_ends_at_the_base_limit_and_writes_nothing_whatever_it_calls()
 fn a_script_that_has_wasted_an_extension_gets_none_for_ten_minutes_or_until_a_limit_is_set() {
     let mut leader = Leader::with_backlog(3000);
     let source = format!("{MOVE_ALL} while true do end");
-    let is_extended = |leader: &mut Leader| leader.time(&source).1 > 2 * BASE.time_ms;
+    let is_extended = |leader: &mut Leader| leader.time(&source).1 > 2 * INITIAL.time_ms;
     assert!(is_extended(&mut leader));
     assert!(!is_extended(&mut leader));
-    assert_eq!(leader.run(&source), Err(Rejection::ScriptExceededBase(ScriptLimit::Time)));
+    assert_eq!(leader.run(&source), Err(Rejection::ScriptExceededInitial(ScriptLimit::Time)));
     let revised =
         leader.run_with(&source, |call| call.extension = Some(Extension { caps: CAPS, revision: 1 }));
     assert_eq!(revised, Err(Rejection::ScriptExceeded(ScriptLimit::Time)));

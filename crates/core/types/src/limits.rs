@@ -244,7 +244,7 @@ pub const EXTENDED_BATCH_BYTES_MAX: usize = EXTENDED_OUTPUT_BYTES_MAX + 3 * MIB;
 pub const SCRIPT_MS_DEFAULT: u64 = 1000;
 /// The default of `script-max-memory`. A lower value is never extended.
 pub const SCRIPT_MEMORY_BYTES_DEFAULT: u64 = 64 * MIB as u64;
-/// For how long a script that has failed beyond its base limits gets only those.
+/// For how long a script that has failed beyond its initial limits gets only those.
 pub const EXTENSION_WITHHELD_MS: u64 = 10 * 60 * 1000;
 
 /// How deep the tables in a script's reply may be nested.

@@ -122,7 +122,7 @@ wire_enum! {
         72 => ReadOnly,
         73 => NotFollower,
         74 => ScriptExceededCap(limit),
-        75 => ScriptExceededBase(limit),
+        75 => ScriptExceededInitial(limit),
         76 => ScriptKilled,
         77 => SourceMissing,
         78 => Postponed,

@@ -130,7 +130,7 @@ pub enum Rejection {
     /// The limit had been extended as far as it may be.
     ScriptExceededCap(ScriptLimit),
     /// The limit was not extended, because the script has recently failed with an extension.
-    ScriptExceededBase(ScriptLimit),
+    ScriptExceededInitial(ScriptLimit),
     ScriptKilled,
     /// The leader does not know the hash of a script. The router sends the call again with its source.
     SourceMissing,
@@ -218,7 +218,7 @@ impl Rejection {
             | Self::StringTooLong
             | Self::ScriptExceeded(_)
             | Self::ScriptExceededCap(_)
-            | Self::ScriptExceededBase(_)
+            | Self::ScriptExceededInitial(_)
             | Self::ScriptKilled
             | Self::SourceMissing
             | Self::Postponed

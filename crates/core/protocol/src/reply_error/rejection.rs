@@ -77,13 +77,13 @@ impl From<&Rejection> for ReplyError {
             Rejection::ScriptExceeded(ScriptLimit::Output) => Self::ScriptOutputTooLarge,
             Rejection::ScriptExceeded(ScriptLimit::Depth)
             | Rejection::ScriptExceededCap(ScriptLimit::Depth)
-            | Rejection::ScriptExceededBase(ScriptLimit::Depth) => Self::ScriptReplyTooDeep,
+            | Rejection::ScriptExceededInitial(ScriptLimit::Depth) => Self::ScriptReplyTooDeep,
             Rejection::ScriptExceededCap(ScriptLimit::Time) => Self::ScriptTimedOutAtCap,
             Rejection::ScriptExceededCap(ScriptLimit::Memory) => Self::ScriptOutOfMemoryAtCap,
             Rejection::ScriptExceededCap(ScriptLimit::Output) => Self::ScriptOutputTooLargeAtCap,
-            Rejection::ScriptExceededBase(ScriptLimit::Time) => Self::ScriptNotExtended("time".into()),
-            Rejection::ScriptExceededBase(ScriptLimit::Memory) => Self::ScriptNotExtended("memory".into()),
-            Rejection::ScriptExceededBase(ScriptLimit::Output) => Self::ScriptNotExtended("output".into()),
+            Rejection::ScriptExceededInitial(ScriptLimit::Time) => Self::ScriptNotExtended("time".into()),
+            Rejection::ScriptExceededInitial(ScriptLimit::Memory) => Self::ScriptNotExtended("memory".into()),
+            Rejection::ScriptExceededInitial(ScriptLimit::Output) => Self::ScriptNotExtended("output".into()),
             Rejection::ScriptKilled => Self::ScriptKilled,
             Rejection::SourceMissing => Self::NoScript,
             Rejection::ReadOnly => Self::ReadOnly,

@@ -91,10 +91,10 @@ impl ScriptShard<'_, '_> {
 
     pub fn earned(&self) -> Earned {
         let Recording { limits, progress, output_bytes, .. } = &*self.recording;
-        let (base, cap) = limits.memory_bytes;
+        let (initial, cap) = limits.memory_bytes;
         Earned {
             work_bytes: progress.work_bytes(),
-            memory_bytes: base.saturating_add(progress.memory_bytes()).min(cap),
+            memory_bytes: initial.saturating_add(progress.memory_bytes()).min(cap),
             reply_bytes: limits.output_bytes.saturating_sub(*output_bytes),
         }
     }

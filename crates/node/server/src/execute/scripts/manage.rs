@@ -83,13 +83,15 @@ pub(super) fn limits(node: &Node) -> ScriptLimits {
 }
 
 /// A limit below its default is a hard one. The packaged configuration spells out the defaults, so those cannot be.
-pub(super) fn extension(node: &Node, base: ScriptLimits) -> Option<Extension> {
-    let cap = |base: u64, default, extended: u64| if base < default { base } else { extended.max(base) };
+pub(super) fn extension(node: &Node, initial: ScriptLimits) -> Option<Extension> {
+    let cap = |initial: u64, default, extended: u64| {
+        if initial < default { initial } else { extended.max(initial) }
+    };
     let config = &node.config;
     let caps = ScriptLimits {
-        time_ms: cap(base.time_ms, SCRIPT_MS_DEFAULT, config.script_extended_timeout_ms.get()),
+        time_ms: cap(initial.time_ms, SCRIPT_MS_DEFAULT, config.script_extended_timeout_ms.get()),
         memory_bytes: cap(
-            base.memory_bytes,
+            initial.memory_bytes,
             SCRIPT_MEMORY_BYTES_DEFAULT,
             config.script_extended_max_memory.get(),
         ),
