@@ -2,8 +2,8 @@
 
 use rivermark_cluster::User;
 use rivermark_cluster::users::{
-    CommandRules, Databases, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
-    PayloadChecks, Selector,
+    CommandRules, Databases, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns, PayloadChecks,
+    RuleAction, Selector,
 };
 
 use crate::password::hash_text;
@@ -34,9 +34,9 @@ pub fn hashes(user: &User) -> &[PasswordHash] {
 
 /// Formats as `+@all -xadd`.
 pub fn commands(rules: &CommandRules) -> Vec<u8> {
-    let mut text = if rules.base == Grant::Allow { b"+@all".to_vec() } else { b"-@all".to_vec() };
+    let mut text = if rules.initial == RuleAction::Allow { b"+@all".to_vec() } else { b"-@all".to_vec() };
     for rule in &rules.rules {
-        text.extend_from_slice(if rule.grant == Grant::Allow { b" +" } else { b" -" });
+        text.extend_from_slice(if rule.action == RuleAction::Allow { b" +" } else { b" -" });
         text.extend_from_slice(&rule.subject);
     }
     text

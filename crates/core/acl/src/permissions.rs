@@ -8,7 +8,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rivermark_cluster::User;
-use rivermark_cluster::users::{CommandRules, Databases, Grant, KeyAccess, KeyPattern, Patterns, Selector};
+use rivermark_cluster::users::{
+    CommandRules, Databases, KeyAccess, KeyPattern, Patterns, RuleAction, Selector,
+};
 use rivermark_commands::Command;
 use rivermark_protocol::commands::channels::{includes_events, is_for_events_only};
 use rivermark_protocol::commands::parsed::{ConnectionCommand, Topic};
@@ -393,17 +395,17 @@ type FirstArguments = BTreeMap<&'static str, Vec<Bytes>>;
 fn replay(commands: &CommandRules) -> (BTreeSet<&'static str>, FirstArguments) {
     let mut allowed = BTreeSet::new();
     let mut first_arguments = FirstArguments::new();
-    if commands.base == Grant::Allow {
+    if commands.initial == RuleAction::Allow {
         allowed.extend(every_command().map(|spec| spec.name));
     }
     for rule in &commands.rules {
         match resolve(&rule.subject) {
             Ok(Subject::Category(category)) => {
                 for spec in every_command().filter(|spec| spec.categories.contains(category)) {
-                    set(&mut allowed, &mut first_arguments, spec, rule.grant);
+                    set(&mut allowed, &mut first_arguments, spec, rule.action);
                 }
             }
-            Ok(Subject::Command(Some(spec))) => set(&mut allowed, &mut first_arguments, spec, rule.grant),
+            Ok(Subject::Command(Some(spec))) => set(&mut allowed, &mut first_arguments, spec, rule.action),
             Ok(Subject::FirstArgument(Some(spec), _)) => {
                 let argument = rule.subject.slice(spec.name.len() + 1..);
                 first_arguments.entry(spec.name).or_default().push(argument);
@@ -419,13 +421,13 @@ fn set(
     allowed: &mut BTreeSet<&'static str>,
     first_arguments: &mut FirstArguments,
     spec: &'static CommandSpec,
-    grant: Grant,
+    action: RuleAction,
 ) {
     first_arguments.remove(spec.name);
     for spec in std::iter::once(spec).chain(spec.subcommands) {
-        match grant {
-            Grant::Allow => allowed.insert(spec.name),
-            Grant::Deny => allowed.remove(spec.name),
+        match action {
+            RuleAction::Allow => allowed.insert(spec.name),
+            RuleAction::Deny => allowed.remove(spec.name),
         };
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rivermark_cluster::users::{
-    CommandRule, CommandRules, Databases, Grant, KeyAccess, KeyPattern, Patterns, Selector,
+    CommandRule, CommandRules, Databases, KeyAccess, KeyPattern, Patterns, RuleAction, Selector,
 };
 use rivermark_protocol::commands::{AclCategories, CommandSpec, table};
 
@@ -35,8 +35,8 @@ pub(crate) fn apply(selector: &mut Selector, word: &[u8]) -> Result<(), RuleFaul
         b"resetkeys" => selector.keys = Patterns::default(),
         b"allchannels" | b"&*" => selector.channels = Patterns::All,
         b"resetchannels" => selector.channels = Patterns::default(),
-        b"allcommands" | b"+@all" => reset_commands(selector, Grant::Allow),
-        b"nocommands" | b"-@all" => reset_commands(selector, Grant::Deny),
+        b"allcommands" | b"+@all" => reset_commands(selector, RuleAction::Allow),
+        b"nocommands" | b"-@all" => reset_commands(selector, RuleAction::Deny),
         b"alldbs" => selector.databases = Databases::All,
         b"resetdbs" => selector.databases = Databases::Only(BTreeSet::new()),
         [b'd', b'b', b'=', numbers @ ..] => selector.databases = Databases::Only(databases(numbers)?),
@@ -48,8 +48,8 @@ pub(crate) fn apply(selector: &mut Selector, word: &[u8]) -> Result<(), RuleFaul
                 add_keys(selector, access, pattern)?;
             }
             [b'&', pattern @ ..] => add_channels(selector, pattern)?,
-            [b'+', subject @ ..] => add_rule(&mut selector.commands, Grant::Allow, subject)?,
-            [b'-', subject @ ..] => add_rule(&mut selector.commands, Grant::Deny, subject)?,
+            [b'+', subject @ ..] => add_rule(&mut selector.commands, RuleAction::Allow, subject)?,
+            [b'-', subject @ ..] => add_rule(&mut selector.commands, RuleAction::Deny, subject)?,
             _ => return Err(RuleFault::Syntax),
         },
     }
@@ -68,8 +68,8 @@ fn databases(numbers: &[u8]) -> Result<BTreeSet<u32>, RuleFault> {
     numbers.split(|byte| *byte == b',').map(database).collect()
 }
 
-fn reset_commands(selector: &mut Selector, base: Grant) {
-    selector.commands = CommandRules { base, rules: Vec::new() };
+fn reset_commands(selector: &mut Selector, initial: RuleAction) {
+    selector.commands = CommandRules { initial, rules: Vec::new() };
 }
 
 /// Parses the text after a `%`: `R`, `W` or both, each at most once, then `~` and the pattern.
@@ -108,12 +108,12 @@ fn add_channels(selector: &mut Selector, pattern: &[u8]) -> Result<(), RuleFault
     Ok(())
 }
 
-fn add_rule(commands: &mut CommandRules, grant: Grant, subject: &[u8]) -> Result<(), RuleFault> {
-    check_subject(grant, subject)?;
+fn add_rule(commands: &mut CommandRules, action: RuleAction, subject: &[u8]) -> Result<(), RuleFault> {
+    check_subject(action, subject)?;
     let subject = subject.to_ascii_lowercase();
     // Drop earlier rules about the same subject or a part of it, because the new rule overrides them.
     commands.rules.retain(|rule| !is_part_of(&rule.subject, &subject));
-    commands.rules.push(CommandRule { grant, subject: subject.into() });
+    commands.rules.push(CommandRule { action, subject: subject.into() });
     Ok(())
 }
 
@@ -121,14 +121,14 @@ fn is_part_of(part: &[u8], whole: &[u8]) -> bool {
     part.strip_prefix(whole).is_some_and(|rest| rest.is_empty() || rest[0] == b'|')
 }
 
-fn check_subject(grant: Grant, subject: &[u8]) -> Result<(), RuleFault> {
+fn check_subject(action: RuleAction, subject: &[u8]) -> Result<(), RuleFault> {
     match resolve(subject) {
-        Ok(Subject::FirstArgument(..)) if grant == Grant::Deny => Err(RuleFault::Unknown),
+        Ok(Subject::FirstArgument(..)) if action == RuleAction::Deny => Err(RuleFault::Unknown),
         // Listings separate rules with spaces and must parse again, so an argument can't contain whitespace.
         Ok(Subject::FirstArgument(_, argument)) if has_blanks(argument) => Err(RuleFault::Syntax),
         Ok(_) => Ok(()),
         // Only `+` rules can have a first argument, so these errors don't apply to `-` rules.
-        Err(_) if grant == Grant::Deny => Err(RuleFault::Unknown),
+        Err(_) if action == RuleAction::Deny => Err(RuleFault::Unknown),
         Err(fault) => Err(fault),
     }
 }

@@ -30,8 +30,8 @@ use crate::slots::{SlotOwners, SlotRange, SlotRanges};
 use crate::standby::{CopyProgress, CopySource, Standby, StandbyChange, StandbyRefusal};
 use crate::topology::{FIRST_VERSION, Migration, MigrationPhase, Node, NodeState, Shard, Topology};
 use crate::users::{
-    CommandRule, CommandRules, Databases, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords,
-    Patterns, PayloadChecks, Selector, User, UserRecord, Users,
+    CommandRule, CommandRules, Databases, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
+    PayloadChecks, RuleAction, Selector, User, UserRecord, Users,
 };
 
 impl Command {
@@ -454,11 +454,11 @@ message! {
         6 => selectors: repeated,
     }
 }
-message! { "command rule", CommandRule { 1 => grant: one, 2 => subject: one } }
+message! { "command rule", CommandRule { 1 => action: one, 2 => subject: one } }
 message! { "key pattern", KeyPattern { 1 => access: one, 2 => pattern: one } }
 numbered! { "user flag", Login { 0 => Disabled, 1 => Enabled } }
 numbered! { "user flag", PayloadChecks { 0 => Full, 1 => Skipped } }
-numbered! { "user flag", Grant { 0 => Deny, 1 => Allow } }
+numbered! { "user flag", RuleAction { 0 => Deny, 1 => Allow } }
 numbered! { "key access", KeyAccess { 1 => Read, 2 => Write, 3 => ReadWrite } }
 
 message! { "script", Script { 1 => hash: one, 2 => source: one } }
@@ -531,20 +531,20 @@ message! {
 
 impl Content for Selector {
     fn write(&self, out: &mut Vec<u8>) {
-        let Self { commands: CommandRules { base, rules }, keys, channels, databases } = self.clone();
-        let base = u64::from(base == Grant::Allow);
+        let Self { commands: CommandRules { initial, rules }, keys, channels, databases } = self.clone();
+        let initial = u64::from(initial == RuleAction::Allow);
         let (flags, databases) = match databases {
-            Databases::All => (base, BTreeSet::new()),
-            Databases::Only(numbers) => (base + SOME_DATABASES, numbers),
+            Databases::All => (initial, BTreeSet::new()),
+            Databases::Only(numbers) => (initial + SOME_DATABASES, numbers),
         };
         StoredSelector { flags, databases, rules, keys, channels }.write(out);
     }
 
     fn read(input: Input<'_>) -> Decoded<Self> {
         let StoredSelector { flags, databases, rules, keys, channels } = Content::read(input)?;
-        let base = match flags & !SOME_DATABASES {
-            0 => Grant::Deny,
-            1 => Grant::Allow,
+        let initial = match flags & !SOME_DATABASES {
+            0 => RuleAction::Deny,
+            1 => RuleAction::Allow,
             number => return Err(DecodeError::Unknown { what: "user flag", number }),
         };
         let databases = if flags & SOME_DATABASES != 0 {
@@ -554,7 +554,7 @@ impl Content for Selector {
         } else {
             return Err(DecodeError::Invalid("selector"));
         };
-        Ok(Self { commands: CommandRules { base, rules }, keys, channels, databases })
+        Ok(Self { commands: CommandRules { initial, rules }, keys, channels, databases })
     }
 }
 

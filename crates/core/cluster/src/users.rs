@@ -98,7 +98,7 @@ impl<T> Default for Patterns<T> {
 
 /// Whether a rule grants or revokes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grant {
+pub enum RuleAction {
     /// `+`.
     Allow,
     /// `-`.
@@ -109,7 +109,7 @@ pub enum Grant {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandRule {
     /// The sign.
-    pub grant: Grant,
+    pub action: RuleAction,
     /// The text after the sign, in lower case.
     pub subject: Bytes,
 }
@@ -118,14 +118,14 @@ pub struct CommandRule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandRules {
     /// `+@all` or `-@all`.
-    pub base: Grant,
-    /// The rules after `base`.
+    pub initial: RuleAction,
+    /// The rules after `initial`.
     pub rules: Vec<CommandRule>,
 }
 
 impl Default for CommandRules {
     fn default() -> Self {
-        Self { base: Grant::Deny, rules: Vec::new() }
+        Self { initial: RuleAction::Deny, rules: Vec::new() }
     }
 }
 
@@ -174,7 +174,7 @@ pub struct User {
 impl User {
     /// The definition of `default` until it is changed: `on nopass ~* &* +@all`.
     pub fn initial_default() -> Self {
-        let commands = CommandRules { base: Grant::Allow, rules: Vec::new() };
+        let commands = CommandRules { initial: RuleAction::Allow, rules: Vec::new() };
         let root =
             Selector { commands, keys: Patterns::All, channels: Patterns::All, databases: Databases::All };
         Self { login: Login::Enabled, passwords: Passwords::NoPass, root, ..Self::default() }

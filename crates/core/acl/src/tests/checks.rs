@@ -136,10 +136,10 @@ fn rules_for_commands_that_are_not_supported_have_no_effect() {
 
 #[test]
 fn rules_of_a_later_release_have_no_effect() {
-    use rivermark_cluster::users::{CommandRule, Grant};
+    use rivermark_cluster::users::{CommandRule, RuleAction};
     let mut user = user("+@all ~* -xadd");
     for subject in ["newcommand", "@newcategory", "config|newsub"] {
-        user.root.commands.rules.push(CommandRule { grant: Grant::Deny, subject: subject.into() });
+        user.root.commands.rules.push(CommandRule { action: RuleAction::Deny, subject: subject.into() });
     }
     let permissions = Permissions::of(&user);
     let request = Request::from_arguments(["CONFIG", "GET", "x"]);

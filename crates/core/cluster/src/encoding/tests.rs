@@ -77,7 +77,7 @@ fn colocation() -> Colocation {
 fn user() -> User {
     let keys = Patterns::Some(vec![KeyPattern { access: KeyAccess::ReadWrite, pattern: "k".into() }]);
     let root = Selector { keys, databases: Databases::Only([0, 3].into()), ..Selector::default() };
-    let commands = CommandRules { base: Grant::Allow, rules: Vec::new() };
+    let commands = CommandRules { initial: RuleAction::Allow, rules: Vec::new() };
     let other = Selector { commands, databases: Databases::Only([].into()), ..Selector::default() };
     User {
         passwords: Passwords::NoPass,

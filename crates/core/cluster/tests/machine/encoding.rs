@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::users::{
-    CommandRule, CommandRules, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
-    PayloadChecks, Selector, User,
+    CommandRule, CommandRules, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
+    PayloadChecks, RuleAction, Selector, User,
 };
 use rivermark_cluster::{Command, DecodeError, Machine, Node, Setting, Topology};
 use rivermark_types::NodeId;
@@ -36,15 +36,15 @@ const SET_USER: &str = "\\x01\\tj\\x01\\x03bob\\x02\\x01\\x07\\x03`\\x01\\x01\\x
 /// A user in which every field differs from the default.
 fn full_user() -> User {
     let key = |access, pattern: &'static str| KeyPattern { access, pattern: pattern.into() };
-    let rule = |grant, subject: &'static str| CommandRule { grant, subject: subject.into() };
+    let rule = |action, subject: &'static str| CommandRule { action, subject: subject.into() };
     let root = Selector {
-        commands: CommandRules { base: Grant::Allow, rules: vec![rule(Grant::Deny, "@admin")] },
+        commands: CommandRules { initial: RuleAction::Allow, rules: vec![rule(RuleAction::Deny, "@admin")] },
         keys: Patterns::Some(vec![key(KeyAccess::Read, "a"), key(KeyAccess::Write, "b")]),
         channels: Patterns::All,
         ..Selector::default()
     };
     let other = Selector {
-        commands: CommandRules { base: Grant::Deny, rules: vec![rule(Grant::Allow, "xadd")] },
+        commands: CommandRules { initial: RuleAction::Deny, rules: vec![rule(RuleAction::Allow, "xadd")] },
         keys: Patterns::All,
         channels: Patterns::Some(vec!["c".into()]),
         ..Selector::default()

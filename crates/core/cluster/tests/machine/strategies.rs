@@ -4,8 +4,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use rivermark_cluster::command::{Bootstrap, SetUser, UpdateNode};
 use rivermark_cluster::users::{
-    CommandRule, CommandRules, Databases, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords,
-    Patterns, PayloadChecks, Selector, User,
+    CommandRule, CommandRules, Databases, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
+    PayloadChecks, RuleAction, Selector, User,
 };
 use rivermark_cluster::{Command, Departure, GoalChange, Machine, Node, NodeState, Setting, Step};
 use rivermark_types::{NodeId, ShardId, UnixMillis};
@@ -97,16 +97,16 @@ fn patterns<T: std::fmt::Debug + Clone>(
 }
 
 fn selector() -> impl Strategy<Value = Selector> {
-    let grant = || prop::sample::select(&[Grant::Allow, Grant::Deny][..]);
+    let action = || prop::sample::select(&[RuleAction::Allow, RuleAction::Deny][..]);
     let access = prop::sample::select(&[KeyAccess::Read, KeyAccess::Write, KeyAccess::ReadWrite][..]);
-    let rule = (grant(), word()).prop_map(|(grant, subject)| CommandRule { grant, subject });
+    let rule = (action(), word()).prop_map(|(action, subject)| CommandRule { action, subject });
     let key = (access, word()).prop_map(|(access, pattern)| KeyPattern { access, pattern });
-    let commands = (grant(), prop::collection::vec(rule, 0..3));
+    let commands = (action(), prop::collection::vec(rule, 0..3));
     let databases = prop::option::of(prop::collection::btree_set(0..20u32, 0..3));
     (commands, patterns(key), patterns(word()), databases).prop_map(
-        |((base, rules), keys, channels, databases)| Selector {
+        |((initial, rules), keys, channels, databases)| Selector {
             databases: databases.map_or(Databases::All, Databases::Only),
-            commands: CommandRules { base, rules },
+            commands: CommandRules { initial, rules },
             keys,
             channels,
         },
