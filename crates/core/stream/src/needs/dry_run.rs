@@ -18,7 +18,7 @@ use crate::stream::blob::Position;
 
 struct DryRun<'a> {
     /// The machine behind the batches in flight.
-    base: Machine,
+    initial: Machine,
     unreadable: &'a Unreadable,
     blobs: &'a dyn Blobs,
     /// What precedes the batch, for each stream.
@@ -36,16 +36,16 @@ pub(crate) fn dry_run(
     blobs: &dyn Blobs,
 ) -> BlobResult<Option<Substitute>> {
     let Ok(Batch { stamp, parts }) = Batch::decode(payload) else { return Ok(None) };
-    let mut base = machine.clone();
-    base.keyspace.is_scratch = true;
+    let mut initial = machine.clone();
+    initial.keyspace.is_scratch = true;
     for batch in earlier.iter().flat_map(|earlier| Batch::decode(&earlier.payload)) {
-        if let Err(missing) = try_unless_attach(&mut base, &batch, blobs) {
+        if let Err(missing) = try_unless_attach(&mut initial, &batch, blobs) {
             // The payload will wait behind an amendment anyway.
             return unreadable.is_lost(missing).map(|_| None);
         }
     }
     let parts = parts.into_iter().map(Some).collect();
-    let mut run = DryRun { base, unreadable, blobs, records: BTreeMap::new(), stamp, parts };
+    let mut run = DryRun { initial, unreadable, blobs, records: BTreeMap::new(), stamp, parts };
     let mut is_changed = false;
     while let Some((missing, position)) = run.attempt()
         && run.avoid(missing, position)?
@@ -80,7 +80,7 @@ impl DryRun<'_> {
 
     /// `None` if it succeeds.
     fn attempt(&self) -> Option<(MissingBlob, Position)> {
-        let mut machine = self.base.clone();
+        let mut machine = self.initial.clone();
         let parts = self.parts.iter().flatten().cloned().collect();
         let mut batches = self.record().into_iter().chain([Batch { stamp: self.stamp, parts }]);
         let missing =
@@ -97,7 +97,7 @@ impl DryRun<'_> {
         let locations = self.locate(missing.0, neighbours, command.as_ref());
         // A leader that has restarted cannot find that out again while a replica is down.
         let is_lost = is_lost
-            || locations.iter().any(|location| damage::recorded_range(&self.base, location).is_some());
+            || locations.iter().any(|location| damage::recorded_range(&self.initial, location).is_some());
         if locations.iter().filter(|location| self.add_record(location, is_lost)).count() > 0 {
             return Ok(true);
         }
@@ -145,18 +145,22 @@ impl DryRun<'_> {
         neighbours: &BTreeSet<BlobRef>,
         command: Option<&Command>,
     ) -> Vec<BlobLocation> {
-        let own = self.base.excerpt(command.into_iter().flat_map(Command::keys));
+        let own = self.initial.excerpt(command.into_iter().flat_map(Command::keys));
         let found = damage::locate_around(&own, blob, neighbours, self.blobs);
-        if found.is_empty() { damage::locate_around(&self.base, blob, neighbours, self.blobs) } else { found }
+        if found.is_empty() {
+            damage::locate_around(&self.initial, blob, neighbours, self.blobs)
+        } else {
+            found
+        }
     }
 
     /// Returns false if the stream has all that it can be told.
     fn add_record(&mut self, BlobLocation { key, first, last }: &BlobLocation, is_lost: bool) -> bool {
-        let version = self.base.version();
+        let version = self.initial.version();
         if version < versions::QUEUES {
             return false;
         }
-        let Some(stream) = self.base.keyspace.get(key) else {
+        let Some(stream) = self.initial.keyspace.get(key) else {
             return false;
         };
         let earlier = self.records.get(key);

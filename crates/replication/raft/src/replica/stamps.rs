@@ -112,7 +112,7 @@ struct ShardClock {
     /// The greatest stamp that was applied, or returned while leading.
     last: Stamp,
     /// A time that the shard had, and when. It runs on from there while the clocks are behind it.
-    base: (UnixMillis, i64),
+    reference: (UnixMillis, i64),
     slews_fast: bool,
 }
 
@@ -141,7 +141,7 @@ impl ShardClock {
         // A former leader forgets the time that it has not logged, because the next leader has not gone by it.
         if applied > self.last || (!leads && applied != self.last) {
             self.last = applied;
-            self.base = (applied.at, local.monotonic_ms);
+            self.reference = (applied.at, local.monotonic_ms);
         }
         // A small lead is the usual difference between two leaders' clocks, and is waited out.
         let is_near = agreed.is_some() && self.last.at.since_ms(real) <= CLOCK_DIFFERENCE_MAX_MS;
@@ -155,7 +155,7 @@ impl ShardClock {
             self.last.at = at;
             let slews_fast = agreed.is_some() && !is_near && at.since_ms(real) < FAST_SLEW_BELOW_MS;
             if is_near || at > running || slews_fast != self.slews_fast {
-                self.base = (at, local.monotonic_ms);
+                self.reference = (at, local.monotonic_ms);
                 self.slews_fast = slews_fast;
             }
         }
@@ -167,10 +167,10 @@ impl ShardClock {
     }
 
     fn running(&self, local: LocalTime) -> UnixMillis {
-        let (base, since) = self.base;
+        let (reference, since) = self.reference;
         let elapsed_ms = local.monotonic_ms.abs_diff(since);
         let period_ms = if self.slews_fast { 2 } else { SLEW_PERIOD_MS };
-        base.plus_ms(elapsed_ms - elapsed_ms / period_ms)
+        reference.plus_ms(elapsed_ms - elapsed_ms / period_ms)
     }
 }
 

@@ -33,8 +33,8 @@ impl QueueCounts {
                     Request::Add { due_ms: Some(_), .. } => counts.delayed += 1,
                     Request::Redrive { .. } => counts.redriven += call.affected().0,
                     Request::Take { .. } => {
-                        counts.deliveries += call.granted().count() as u64;
-                        delivered.extend(call.granted().map(|id| (&queue.key, &call.group, id)));
+                        counts.deliveries += call.assigned().count() as u64;
+                        delivered.extend(call.assigned().map(|id| (&queue.key, &call.group, id)));
                     }
                     _ => {}
                 }

@@ -42,8 +42,8 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
 
 /// Deliveries beyond MAXDELIVER or after XNACK FATAL, and last attempts that share their reply.
 fn not_given_up(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCalls<'_>) -> Option<Violation> {
-    let takes = entry.grants.iter().filter(|grant| grant.source().is_some());
-    let first = entry.grants.first()?;
+    let takes = entry.assignments.iter().filter(|assignment| assignment.source().is_some());
+    let first = entry.assignments.first()?;
     let last = takes.max_by_key(|call| call.ended_ns)?;
     if group.redrives.iter().any(|redrive| redrive.fits_between(first, last)) {
         return None;
@@ -57,7 +57,7 @@ fn not_given_up(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCalls<'_>) 
     let is_last_attempt = max > 0
         && least_count(entry) == max
         && entry.deliveries.iter().all(|call| call.number == last.number || call.precedes(last));
-    if is_last_attempt && last.granted().count() > 1 {
+    if is_last_attempt && last.assigned().count() > 1 {
         return Some(group.violation(
             Invariant::WithinLimits,
             &[last],
@@ -92,7 +92,7 @@ fn must_be_dead_letter(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCall
         && group
             .redrives
             .iter()
-            .all(|redrive| entry.grants.first().is_some_and(|first| redrive.precedes(first)))
+            .all(|redrive| entry.assignments.first().is_some_and(|first| redrive.precedes(first)))
 }
 
 fn defect(group: &GroupEvidence<'_>, last: &FinalGroup, letter: &Letter) -> Option<&'static str> {
@@ -104,7 +104,7 @@ fn defect(group: &GroupEvidence<'_>, last: &FinalGroup, letter: &Letter) -> Opti
         Some(ids) => ids.contains(&letter.id),
         None => stream.adds.contains_key(&*letter.payload),
     };
-    let most_count = (entry.grants.len() + entry.renewals.len() + group.unknown_takes.len()) as u64;
+    let most_count = (entry.assignments.len() + entry.renewals.len() + group.unknown_takes.len()) as u64;
     let has_reason = match &*letter.reason {
         "fatal" => entry.nacks.iter().any(|nack| nack.is_nack(NackMode::Fatal)),
         "max-deliver" => (1..=most_count.min(letter.deliveries)).contains(&group.policy.max_deliver),

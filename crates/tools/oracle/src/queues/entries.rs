@@ -135,7 +135,7 @@ fn may_be_removed(
             || stream.ids.iter().any(|(payload, ids)| ids.contains(&id) && group.filters_out(payload));
         !group.policy.filter.is_empty() && is_filtered()
             || entry.is_some_and(|entry| {
-                entry.acks.iter().any(is_sent) || (gives_up && entry.grants.iter().any(is_sent))
+                entry.acks.iter().any(is_sent) || (gives_up && entry.assignments.iter().any(is_sent))
             })
             || (gives_up && group.unknown_takes.iter().any(is_sent))
     };

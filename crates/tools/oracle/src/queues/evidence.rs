@@ -71,24 +71,26 @@ pub fn shown(call: &Call) -> Vec<(EntryId, &str)> {
 #[derive(Default)]
 pub struct EntryCalls<'a> {
     /// The replies that began or renewed a lease.
-    pub grants: Vec<&'a Call>,
+    pub assignments: Vec<&'a Call>,
     pub acks: Vec<&'a Call>,
     pub nacks: Vec<&'a Call>,
     /// Heartbeats that succeeded, or got no reply. They also take a waiting entry.
     pub renewals: Vec<&'a Call>,
-    /// The grants that have certainly raised its delivery count.
+    /// The assignments that have certainly raised its delivery count.
     pub deliveries: Vec<&'a Call>,
 }
 
 impl EntryCalls<'_> {
     /// A history read counts only once BACKOFF has passed.
-    fn is_counted(&self, grant: &Call, clock: &ShardClock, wait_ms: u64) -> bool {
-        let others = self.grants.iter().chain(&self.renewals);
-        let mut earlier = others.filter(|call| call.number != grant.number && !grant.precedes(call));
-        grant.takes_free_entries()
-            || (grant.source().is_some()
+    fn is_counted(&self, assignment: &Call, clock: &ShardClock, wait_ms: u64) -> bool {
+        let others = self.assignments.iter().chain(&self.renewals);
+        let mut earlier =
+            others.filter(|call| call.number != assignment.number && !assignment.precedes(call));
+        assignment.takes_free_entries()
+            || (assignment.source().is_some()
                 && (wait_ms == 0
-                    || earlier.all(|call| clock.ceiling(call).saturating_add(wait_ms) <= clock.floor(grant))))
+                    || earlier
+                        .all(|call| clock.ceiling(call).saturating_add(wait_ms) <= clock.floor(assignment))))
     }
 }
 
@@ -132,7 +134,10 @@ impl<'a> GroupEvidence<'a> {
         }
         let wait_ms = policy.backoff_ms.iter().copied().max().unwrap_or_default();
         for entry in group.entries.values_mut() {
-            let counted = entry.grants.iter().filter(|grant| entry.is_counted(grant, &stream.clock, wait_ms));
+            let counted = entry
+                .assignments
+                .iter()
+                .filter(|assignment| entry.is_counted(assignment, &stream.clock, wait_ms));
             entry.deliveries = counted.copied().collect();
         }
         group
@@ -140,8 +145,8 @@ impl<'a> GroupEvidence<'a> {
 
     fn add(&mut self, call: &'a Call) {
         self.calls.push(call);
-        for id in call.granted() {
-            self.entries.entry(id).or_default().grants.push(call);
+        for id in call.assigned() {
+            self.entries.entry(id).or_default().assignments.push(call);
         }
         let consumer = self.consumers.entry(&call.consumer).or_default();
         let is_unknown = call.reply.is_none();
@@ -159,7 +164,8 @@ impl<'a> GroupEvidence<'a> {
                 }
             }
             Request::Renew { ids, .. } => {
-                for id in ids.iter().filter(|id| is_unknown || call.granted().any(|granted| granted == **id))
+                for id in
+                    ids.iter().filter(|id| is_unknown || call.assigned().any(|assigned| assigned == **id))
                 {
                     self.entries.entry(*id).or_default().renewals.push(call);
                 }
@@ -192,7 +198,7 @@ impl<'a> GroupEvidence<'a> {
     /// Whether an entry may have ended without an ack and without a dead letter.
     pub fn may_lose(&self, id: EntryId) -> bool {
         let is_owned =
-            self.keeps_trimmed() && self.entries.get(&id).is_some_and(|entry| !entry.grants.is_empty());
+            self.keeps_trimmed() && self.entries.get(&id).is_some_and(|entry| !entry.assignments.is_empty());
         if is_owned { self.stream.deletes.contains_key(&id) } else { self.stream.may_lose(id) }
     }
 
@@ -215,34 +221,36 @@ impl<'a> GroupEvidence<'a> {
         if close_wait_ms == 0 { ack_wait_ms } else { ack_wait_ms.min(close_wait_ms) }
     }
 
-    /// The earliest time on the shard's clock at which the lease of a grant can run out.
-    pub fn lease_end_ms(&self, grant: &Call) -> u64 {
+    /// The earliest time on the shard's clock at which the lease of an assignment can run out.
+    pub fn lease_end_ms(&self, assignment: &Call) -> u64 {
         let clock = &self.stream.clock;
         let policy = self.policy;
         // After a reconnect, the lease may belong to a connection that is closed already.
-        let is_first = self.consumers[&*grant.consumer].first_connection == Some(grant.connection);
-        let open_until_ns = if is_first { self.open_until_ns[&grant.connection] } else { grant.invoked_ns };
-        (clock.floor(grant) + policy.ack_wait_ms)
+        let is_first = self.consumers[&*assignment.consumer].first_connection == Some(assignment.connection);
+        let open_until_ns =
+            if is_first { self.open_until_ns[&assignment.connection] } else { assignment.invoked_ns };
+        (clock.floor(assignment) + policy.ack_wait_ms)
             .min(clock.floor_at(open_until_ns) + self.shortest_lease_ms())
     }
 
-    /// Whether anything but the clock can have ended the lease of a grant by this time.
-    pub fn may_be_released(&self, id: EntryId, grant: &Call, by_ns: u64) -> bool {
+    /// Whether anything but the clock can have ended the lease of an assignment by this time.
+    pub fn may_be_released(&self, id: EntryId, assignment: &Call, by_ns: u64) -> bool {
         let entry = &self.entries[&id];
-        let consumer = &self.consumers[&*grant.consumer];
+        let consumer = &self.consumers[&*assignment.consumer];
         // A history read gives up an entry that has reached MAXDELIVER.
         let history_reads = consumer.history_reads.iter().filter(|_| self.policy.max_deliver > 0);
         let mut releases =
             entry.acks.iter().chain(&entry.nacks).chain(&consumer.deletions).chain(history_reads);
         self.stream.may_lose(id)
-            || releases
-                .any(|call| call.number != grant.number && !call.precedes(grant) && call.invoked_ns <= by_ns)
+            || releases.any(|call| {
+                call.number != assignment.number && !call.precedes(assignment) && call.invoked_ns <= by_ns
+            })
     }
 
-    /// Whether the lease of a grant ran during all of a later call.
-    pub fn is_leased_during(&self, id: EntryId, grant: &Call, call: &Call) -> bool {
-        grant.precedes(call)
-            && self.stream.clock.ceiling(call) < self.lease_end_ms(grant)
-            && !self.may_be_released(id, grant, call.ended_ns)
+    /// Whether the lease of an assignment ran during all of a later call.
+    pub fn is_leased_during(&self, id: EntryId, assignment: &Call, call: &Call) -> bool {
+        assignment.precedes(call)
+            && self.stream.clock.ceiling(call) < self.lease_end_ms(assignment)
+            && !self.may_be_released(id, assignment, call.ended_ns)
     }
 }

@@ -1,6 +1,6 @@
 //! `lease_exclusive`, `leases_held`, and `never_early` for retries.
 //!
-//! Any two grants of an entry happened in some order. Between them, the first lease must have been able to end, and the
+//! Any two assignments of an entry happened in some order. Between them, the first lease must have been able to end, and the
 //! wait after it to pass. Reads without a reply need no place in this: they can only make an entry come later.
 
 use rivermark_types::EntryId;
@@ -23,10 +23,11 @@ pub fn holds(groups: &[GroupEvidence<'_>], failovers: &[Failover]) -> Vec<Hold> 
     let hold = |failover: &Failover| {
         let clock = &groups.first()?.stream.clock;
         let from_ms = clock.ceiling_at(failover.by_ns);
-        let spans = |group: &GroupEvidence<'_>, grant: &Call| {
-            grant.ended_ns < failover.after_ns
-                && grant.granted().any(|id| {
-                    from_ms < group.lease_end_ms(grant) && !group.may_be_released(id, grant, failover.by_ns)
+        let spans = |group: &GroupEvidence<'_>, assignment: &Call| {
+            assignment.ended_ns < failover.after_ns
+                && assignment.assigned().any(|id| {
+                    from_ms < group.lease_end_ms(assignment)
+                        && !group.may_be_released(id, assignment, failover.by_ns)
                 })
         };
         let has_lease = groups.iter().any(|group| group.calls.iter().any(|call| spans(group, call)));
@@ -38,8 +39,8 @@ pub fn holds(groups: &[GroupEvidence<'_>], failovers: &[Failover]) -> Vec<Hold> 
 pub fn check(group: &GroupEvidence<'_>, holds: &[Hold]) -> Vec<Violation> {
     let mut found = refused_heartbeats(group);
     for (id, entry) in &group.entries {
-        let pairs = entry.grants.iter().enumerate().flat_map(|(index, second)| {
-            entry.grants[..index].iter().rev().map(move |first| (*first, *second))
+        let pairs = entry.assignments.iter().enumerate().flat_map(|(index, second)| {
+            entry.assignments[..index].iter().rev().map(move |first| (*first, *second))
         });
         let mut violations = pairs.filter_map(|(first, second)| {
             let (invariant, what) = objection(group, holds, entry, first, second)?;
@@ -95,13 +96,13 @@ fn objection(
         .then(|| (Invariant::NeverEarly, format!("by {by_ms}, although it had to wait until {due_ms}")))
 }
 
-/// The shortest step of BACKOFF that can apply between two grants.
+/// The shortest step of BACKOFF that can apply between two assignments.
 fn shortest_wait_ms(group: &GroupEvidence<'_>, entry: &EntryCalls<'_>, first: &Call, second: &Call) -> u64 {
     let delivered =
         entry.deliveries.iter().filter(|call| call.number == first.number || call.precedes(first)).count();
     let undone =
         entry.nacks.iter().filter(|nack| nack.is_nack(NackMode::Silent) && !second.precedes(nack)).count();
-    let may_be_reset = group.redrives.iter().any(|call| call.fits_between(entry.grants[0], second));
+    let may_be_reset = group.redrives.iter().any(|call| call.fits_between(entry.assignments[0], second));
     let steps = &group.policy.backoff_ms;
     let step = if may_be_reset { 0 } else { delivered.saturating_sub(undone + 1).min(steps.len() - 1) };
     steps[step..].iter().copied().min().unwrap_or_default()
@@ -112,14 +113,15 @@ fn refused_heartbeats(group: &GroupEvidence<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for call in &group.calls {
         let (Request::Renew { ids, .. }, Some(_)) = (&call.request, &call.reply) else { continue };
-        for id in ids.iter().filter(|id| call.granted().all(|granted| granted != **id)) {
-            let mut grants = group.entries.get(id).into_iter().flat_map(|entry| &entry.grants);
-            let own = grants
-                .find(|grant| grant.consumer == call.consumer && group.is_leased_during(*id, grant, call));
-            found.extend(own.map(|grant| {
+        for id in ids.iter().filter(|id| call.assigned().all(|assigned| assigned != **id)) {
+            let mut assignments = group.entries.get(id).into_iter().flat_map(|entry| &entry.assignments);
+            let own = assignments.find(|assignment| {
+                assignment.consumer == call.consumer && group.is_leased_during(*id, assignment, call)
+            });
+            found.extend(own.map(|assignment| {
                 group.violation(
                     Invariant::LeaseExclusive,
-                    &[grant, call],
+                    &[assignment, call],
                     &format!("the holder of {id} could not renew its lease"),
                 )
             }));
@@ -131,7 +133,8 @@ fn refused_heartbeats(group: &GroupEvidence<'_>) -> Vec<Violation> {
 fn after_ack(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCalls<'_>) -> Option<Violation> {
     let mut acks = entry.acks.iter().filter(|ack| ack.affected_all());
     let ack = acks.next()?;
-    let later = acks.next().or_else(|| entry.grants.iter().find(|grant| ack.precedes(grant)))?;
+    let later =
+        acks.next().or_else(|| entry.assignments.iter().find(|assignment| ack.precedes(assignment)))?;
     Some(group.violation(
         Invariant::AckedStaysAcked,
         &[ack, later],

@@ -34,7 +34,7 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
         });
         found.extend(before.find_map(|read| {
             let other =
-                read.granted().take_while(|other| other != id).find(|other| is_passed_by(read, *other));
+                read.assigned().take_while(|other| other != id).find(|other| is_passed_by(read, *other));
             let what = match other {
                 Some(other) => format!("{other} was delivered before {id}, which was ready first"),
                 None if read.deliveries().is_empty() && !is_limited(group) => {
@@ -68,10 +68,10 @@ fn by_id(group: &GroupEvidence<'_>, reads: &[&Call]) -> Vec<Violation> {
     let mut found = Vec::new();
     for read in reads {
         while let Some(earlier) = ended.next_if(|earlier| earlier.precedes(read)) {
-            greatest = earlier.granted().fold(greatest, EntryId::max);
+            greatest = earlier.assigned().fold(greatest, EntryId::max);
         }
         let mut before = greatest;
-        for id in read.granted() {
+        for id in read.assigned() {
             if id < before && (is_strict || is_new(group, id, read)) {
                 found.push(group.violation(
                     Invariant::ReadyFirst,
@@ -98,10 +98,10 @@ fn released<'a>(group: &GroupEvidence<'a>) -> BTreeMap<(EntryId, usize), Release
     for (id, entry) in retried {
         for nack in entry.nacks.iter().filter(|nack| nack.affected_all()) {
             // A history read or a heartbeat can show an entry that a read without a reply has taken.
-            let next = entry.grants.iter().find(|grant| nack.precedes(grant));
-            let Some(read) = next.filter(|grant| grant.takes_free_entries()) else { continue };
+            let next = entry.assignments.iter().find(|assignment| nack.precedes(assignment));
+            let Some(read) = next.filter(|assignment| assignment.takes_free_entries()) else { continue };
             let mut others =
-                entry.grants.iter().chain(&entry.nacks).chain(&entry.renewals).chain(&group.redrives);
+                entry.assignments.iter().chain(&entry.nacks).chain(&entry.renewals).chain(&group.redrives);
             if others.any(|call| call.fits_between(nack, read))
                 || may_be_taken_unseen(group, clock.floor(nack), read)
             {
@@ -120,7 +120,7 @@ fn is_new(group: &GroupEvidence<'_>, id: EntryId, read: &Call) -> bool {
     let entry = &group.entries[&id];
     !group.policy.is_ordered
         && entry
-            .grants
+            .assignments
             .iter()
             .chain(&entry.nacks)
             .all(|call| call.number == read.number || read.precedes(call))

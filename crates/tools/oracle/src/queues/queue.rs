@@ -212,7 +212,7 @@ impl Call {
     }
 
     /// The entries that it has leased to its consumer. A history read also lists deleted ones, without their fields.
-    pub(super) fn granted(&self) -> impl Iterator<Item = EntryId> {
+    pub(super) fn assigned(&self) -> impl Iterator<Item = EntryId> {
         let is_renewal = matches!(self.request, Request::Renew { .. });
         self.deliveries()
             .iter()

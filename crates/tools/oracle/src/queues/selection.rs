@@ -25,7 +25,7 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
     let job = |(id, payload): (&EntryId, &&str)| {
         let key = group.stream.queue.key_of(payload)?;
         let entry = group.entries.get(id)?;
-        let begun_by = entry.grants.iter().map(|grant| grant.ended_ns).min()?;
+        let begun_by = entry.assignments.iter().map(|assignment| assignment.ended_ns).min()?;
         Some(KeyedJob { key, id: *id, begun_by, unfinished_until: earliest_end_ns(group, *id, entry) })
     };
     let mut jobs: Vec<_> = payloads.iter().filter(|_| group.policy.is_ordered).filter_map(job).collect();
@@ -34,7 +34,7 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
             "{} was delivered while {}, which has the same key, was unfinished",
             later.id, earlier.id
         );
-        group.violation(Invariant::KeyOrder, &group.entries[&later.id].grants[..1], &what)
+        group.violation(Invariant::KeyOrder, &group.entries[&later.id].assignments[..1], &what)
     }));
     found
 }
@@ -48,7 +48,7 @@ fn earliest_end_ns(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCalls<'_
     } else if group.stream.trims_unfinished() {
         return 0;
     }
-    let takes = entry.grants.iter().chain(&entry.renewals).chain(&group.unknown_takes);
+    let takes = entry.assignments.iter().chain(&entry.renewals).chain(&group.unknown_takes);
     let mut attempts: Vec<u64> = takes.map(|call| call.invoked_ns).collect();
     attempts.sort_unstable();
     let last_attempt = group.policy.max_deliver.checked_sub(1).and_then(|last| attempts.get(last as usize));

@@ -93,7 +93,7 @@ fn miscount(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<
             stream.deletes.len()
         ));
     }
-    let seen = group.entries.values().filter(|entry| !entry.grants.is_empty()).count() as u64;
+    let seen = group.entries.values().filter(|entry| !entry.assignments.is_empty()).count() as u64;
     let mut unseen = 0;
     let mut acked_least = 0;
     let mut acked_most = 0;

@@ -84,13 +84,13 @@ fn restore(
         .as_ref()
         .zip(saved.policy.as_ref())
         .is_some_and(|(own, saved)| own.options != saved.options);
-    let base = if takes_cursor { saved } else { own };
+    let chosen = if takes_cursor { saved } else { own };
     let mut group =
-        Group { policy: own.policy.clone().or_else(|| saved.policy.clone()), ..Group::clone(base) };
+        Group { policy: own.policy.clone().or_else(|| saved.policy.clone()), ..Group::clone(chosen) };
     for (_, consumer) in own.consumers.iter() {
         group.consumers.find_or_create(&consumer.name, consumer.seen_time);
     }
-    let changes_order = group.order() != base.order();
+    let changes_order = group.order() != chosen.order();
     if changes_order {
         group.pending.clear_order_keys();
     }

@@ -11,7 +11,7 @@
 //! 3. The successor catches up, and takes over the old replica's vote.
 //!
 //! A replica that is found damaged at startup does not run in the meantime. One whose disk was corrupted while it ran
-//! still has all its state in memory, and verifies what it reads. It runs until its removal is granted, so that
+//! still has all its state in memory, and verifies what it reads. It runs until its removal is approved, so that
 //! scrubbing never costs a shard its majority. Every step may be repeated after a crash.
 //!
 //! A replica that is inconsistent with others has damage of unknown origin, and its data may be the correct one. It
@@ -21,7 +21,7 @@
 //! before the second. The first one proves that a majority has the leader's history.
 //!
 //! The leader refuses a removal that would leave too few voters. If a shard's only replica, or a majority of its
-//! replicas, is damaged at startup, there is no leader to grant it: the shard refuses all requests rather than guess,
+//! replicas, is damaged at startup, there is no leader to approve it: the shard refuses all requests rather than guess,
 //! and the status says why.
 
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A leadership transfer to a replica that has caught up needs no election timeout, and finishes within this time.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the leader's permission to remove a replica is valid. After that, the other replicas may have failed.
-const REMOVAL_GRANT_TTL: Duration = Duration::from_secs(1);
+const REMOVAL_APPROVAL_TTL: Duration = Duration::from_secs(1);
 
 pub(crate) struct ReplicaRebuilder {
     pub(crate) node: NodeId,
@@ -200,7 +200,7 @@ impl ReplicaRebuilder {
             .map_err(|error| error.to_string())
     }
 
-    /// Returns once the leader has granted the replica's removal, which must then follow immediately. If the replica
+    /// Returns once the leader has approved the replica's removal, which must then follow immediately. If the replica
     /// leads, it first transfers its leadership.
     async fn request_removal(&self, shard: ShardId, successor: u64) -> Result<(), String> {
         let running = self.hosted.get(shard);
@@ -209,15 +209,15 @@ impl ReplicaRebuilder {
             transfer_one(replica, &self.view.peers, Instant::now() + TRANSFER_TIMEOUT).await;
         }
         let requested_at = Instant::now();
-        let mut grant =
+        let mut approval =
             self.joiner.join(shard, JoinArgs { successor, replaces_replica: true, abandoned: None }).await;
-        if grant.is_ok() && requested_at.elapsed() > REMOVAL_GRANT_TTL {
-            grant = Err("the leader's response arrived too late".to_owned());
+        if approval.is_ok() && requested_at.elapsed() > REMOVAL_APPROVAL_TTL {
+            approval = Err("the leader's response arrived too late".to_owned());
         }
-        if let (Some(replica), Err(_)) = (running, &grant) {
+        if let (Some(replica), Err(_)) = (running, &approval) {
             replica.raft.runtime_config().elect(true);
         }
-        grant
+        approval
     }
 }
 
