@@ -1,8 +1,8 @@
 //! Stream inspection on a running node: [`StatsScanner`] keeps a table of statistics for each replica, the [`Responder`]
 //! serves requests from these replicas, and a [`ClusterQuery`] queries the right nodes and merges their responses.
-//! The [`Archive`] keeps charts and trends across restarts.
+//! The [`ChartCache`] keeps charts and trends across restarts.
 
-mod archive;
+mod chart_cache;
 mod clients;
 mod cluster_query;
 mod dead_letter_indexes;
@@ -13,7 +13,7 @@ mod responder;
 mod scanner;
 mod search;
 
-pub use archive::Archive;
+pub use chart_cache::ChartCache;
 pub use cluster_query::ClusterQuery;
 pub use responder::Responder;
 pub use scanner::StatsScanner;

@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::health::serving;
 use crate::http::{self, console};
-use crate::inspect::Archive;
+use crate::inspect::ChartCache;
 use crate::node::{Node, coordinator};
 use crate::startup::platform::{Listeners, Platform};
 use crate::startup::running::Running;
@@ -72,13 +72,13 @@ pub async fn start(mut config: Config) -> anyhow::Result<Running> {
     }
     let platform = Platform::for_host(&config, certificates.as_ref(), secret);
     let dialer = Arc::clone(&platform.dialer);
-    let (archive, archived) = platform.cache.clone().map(|cache| Archive::open(cache, unix_ms())).unzip();
+    let (charts, saved) = platform.cache.clone().map(|cache| ChartCache::open(cache, unix_ms())).unzip();
     let running = start_on(platform, listeners, certificates, config).await?;
-    if let Some(archived) = archived {
-        running.node.scanner.restore(archived.shards, &archived.queues);
-        running.node.health_monitor.events.restore(archived.events);
+    if let Some(saved) = saved {
+        running.node.scanner.restore(saved.shards, &saved.queues);
+        running.node.health_monitor.events.restore(saved.events);
     }
-    running.services.spawn(trends::follow(Arc::clone(&running.node), archive));
+    running.services.spawn(trends::follow(Arc::clone(&running.node), charts));
     if let Some(listener) = external {
         running.services.spawn(accept(
             Arc::clone(&running.node.data_path),

@@ -7,7 +7,7 @@ use rivermark_raft::offload;
 use rivermark_server::process::disk;
 use tokio::time::{Instant, sleep};
 
-use crate::inspect::Archive;
+use crate::inspect::ChartCache;
 use crate::node::Node;
 
 const LOG_TARGET: &str = "rivermark_server::startup::trends";
@@ -18,7 +18,7 @@ const SAVE_SERIES_EVERY: Duration = Duration::from_secs(60);
 /// Bounds what a node writes to about 1.5 MB a minute. With more series than this, each is saved less often.
 const SERIES_PER_SAVE_MAX: usize = 200;
 
-pub async fn follow(node: Arc<Node>, mut archive: Option<Archive>) {
+pub async fn follow(node: Arc<Node>, mut charts: Option<ChartCache>) {
     let mut saved = Instant::now();
     let mut series_saved = Instant::now();
     let mut pause = SCAN_EVERY_WHILE_STARTING;
@@ -31,29 +31,29 @@ pub async fn follow(node: Arc<Node>, mut archive: Option<Archive>) {
             if saves_series {
                 series_saved = saved;
             }
-            archive = save(&node, archive, if saves_series { SERIES_PER_SAVE_MAX } else { 0 }).await;
+            charts = save(&node, charts, if saves_series { SERIES_PER_SAVE_MAX } else { 0 }).await;
         }
     }
     for past in node.scanner.pasts().values() {
         past.lock().recording.touch_all();
     }
-    save(&node, archive, usize::MAX).await;
+    save(&node, charts, usize::MAX).await;
 }
 
-/// Returns the archive, unless it has failed. The cache accepts no writes after that.
-async fn save(node: &Arc<Node>, archive: Option<Archive>, series_max: usize) -> Option<Archive> {
+/// Returns `charts`, unless it has failed. The cache accepts no writes after that.
+async fn save(node: &Arc<Node>, charts: Option<ChartCache>, series_max: usize) -> Option<ChartCache> {
     let node = Arc::clone(node);
-    let mut archive = archive?;
+    let mut charts = charts?;
     let saving = offload(move || {
         if !node.disk.is_short() && !disk::is_full(&node.config.data_dir) {
-            let result = archive.save(&node.scanner, &node.health_monitor.events, series_max);
+            let result = charts.save(&node.scanner, &node.health_monitor.events, series_max);
             result
                 .inspect_err(
                     |error| tracing::warn!(target: LOG_TARGET, %error, "cannot save charts and events"),
                 )
                 .ok()?;
         }
-        Some(archive)
+        Some(charts)
     });
     saving.await.ok()?
 }

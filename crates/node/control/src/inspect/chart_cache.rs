@@ -27,7 +27,7 @@ const TRENDS: u8 = b't';
 const QUEUES: u8 = b'q';
 const EVENT_BYTES_MAX: usize = 4096;
 
-pub struct Archive {
+pub struct ChartCache {
     cache: Arc<Cache>,
     stored: BTreeSet<Bytes>,
     trends: BTreeMap<ShardId, Bytes>,
@@ -36,22 +36,22 @@ pub struct Archive {
 
 /// What an earlier process has left.
 #[derive(Default)]
-pub struct Archived {
+pub struct SavedCharts {
     pub shards: BTreeMap<ShardId, ShardPast>,
     /// Oldest first.
     pub events: Vec<Event>,
     pub queues: Bytes,
 }
 
-impl Archive {
+impl ChartCache {
     /// Blocks on the disk.
-    pub fn open(cache: Arc<Cache>, now: u64) -> (Self, Archived) {
+    pub fn open(cache: Arc<Cache>, now: u64) -> (Self, SavedCharts) {
         let mut stored = BTreeSet::new();
-        let mut archived = Archived::default();
+        let mut saved = SavedCharts::default();
         for item in cache.scan(PREFIX) {
             match item {
                 Ok((key, value)) => {
-                    archived.add(key.slice(PREFIX.len()..), &value, now);
+                    saved.add(key.slice(PREFIX.len()..), &value, now);
                     stored.insert(key);
                 }
                 Err(error) => {
@@ -59,7 +59,7 @@ impl Archive {
                 }
             }
         }
-        (Self { cache, stored, trends: BTreeMap::new(), queues: archived.queues.clone() }, archived)
+        (Self { cache, stored, trends: BTreeMap::new(), queues: saved.queues.clone() }, saved)
     }
 
     /// Saves new events and trends, and about `series_max` changed series. Blocks on the disk, unless nothing has changed.
@@ -118,7 +118,7 @@ impl Archive {
     }
 }
 
-impl Archived {
+impl SavedCharts {
     /// Ignores keys of other releases.
     fn add(&mut self, key: Bytes, value: &Bytes, now: u64) -> Option<()> {
         let (kind, rest) = key.split_first()?;
