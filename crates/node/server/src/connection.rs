@@ -77,14 +77,14 @@ const MESSAGE_CHUNK_BYTES: usize = 32 * 1024;
 /// A smaller output is counted only once the socket has refused it.
 const COUNTED_BYTES_MIN: usize = 64 * 1024;
 
-enum Completion {
+enum Finished {
     /// Includes the share of the reply budget that was reserved for its replies.
     Run(FinishedRun, Option<Share>),
     /// Includes the streams of the XADDs on which later XACKs may depend.
     Exclusive(Box<FinishedTask>, Vec<StreamKey>),
 }
 
-impl Completion {
+impl Finished {
     fn outcomes_mut(&mut self) -> Vec<&mut Outcome> {
         match self {
             Self::Run(run, _) => run.outcomes_mut().collect(),
@@ -140,7 +140,7 @@ pub struct Connection {
     has_sent_script: bool,
     /// Resolves when the shards and the budget have capacity, or when a pause ends.
     gate: Option<Gate>,
-    in_flight: FuturesOrdered<BoxFuture<'static, Completion>>,
+    in_flight: FuturesOrdered<BoxFuture<'static, Finished>>,
     last_active: Instant,
     /// Since when the client's unread replies have exceeded the soft output buffer limit.
     above_soft_since: Option<Instant>,
@@ -540,7 +540,7 @@ impl Connection {
             {
                 origin.fail();
             }
-            Completion::Exclusive(Box::new(FinishedTask { context, started, answer, unsubscribes }), added)
+            Finished::Exclusive(Box::new(FinishedTask { context, started, answer, unsubscribes }), added)
         }));
         // The reply then leaves together with those of the run.
         if may_be_answered && let Some(Some(answered)) = self.in_flight.next().now_or_never() {
@@ -553,7 +553,7 @@ impl Connection {
         self.pipeline.observe(Event::Started);
         let run = std::mem::take(&mut self.run).start(&self.node);
         let finished = run.now_or_never().expect("a run without work for shards is answered at once");
-        self.finish(Completion::Run(finished, None));
+        self.finish(Finished::Run(finished, None));
     }
 
     /// Sends the run to its shards if all of them have capacity.
@@ -567,7 +567,7 @@ impl Connection {
         let may_be_answered = self.in_flight.is_empty() && matches!(self.run.work, Work::Query(_));
         let finished = std::mem::take(&mut self.run).start(&self.node);
         let reserved = self.reserved.take();
-        self.in_flight.push_back(Box::pin(async move { Completion::Run(finished.await, reserved) }));
+        self.in_flight.push_back(Box::pin(async move { Finished::Run(finished.await, reserved) }));
         if may_be_answered && let Some(Some(answered)) = self.in_flight.next().now_or_never() {
             self.finish(answered);
         }
@@ -591,7 +591,7 @@ impl Connection {
         true
     }
 
-    fn finish(&mut self, mut answered: Completion) {
+    fn finish(&mut self, mut answered: Finished) {
         if self.has_sent_script {
             let messages = report::take(&self.node, &self.client, answered.outcomes_mut());
             if !messages.is_empty() {
@@ -601,8 +601,8 @@ impl Connection {
         let telemetry = &self.node.telemetry;
         let before = self.output.len();
         match answered {
-            Completion::Run(run, _) if run.is_refused() => return self.replan(run),
-            Completion::Run(mut run, reserved) => {
+            Finished::Run(run, _) if run.is_refused() => return self.replan(run),
+            Finished::Run(mut run, reserved) => {
                 run.write(telemetry, &self.client, &mut self.output);
                 self.refused_adds.append(&mut run.refused_adds);
                 self.first_attempt = run.first_attempt.take();
@@ -610,11 +610,11 @@ impl Connection {
                 match run.missing_bytes() {
                     Some(bytes) => self.resume_later(run, bytes),
                     None => {
-                        self.pipeline.observe(Event::Completion { requests: run.written, bytes: run.bytes })
+                        self.pipeline.observe(Event::Answered { requests: run.written, bytes: run.bytes })
                     }
                 }
             }
-            Completion::Exclusive(mut done, added) => {
+            Finished::Exclusive(mut done, added) => {
                 if matches!(&done.answer, TaskResult::Answer(answer) if answer.is_refused_for_load()) {
                     self.refused_adds.extend(added);
                 }
@@ -627,7 +627,7 @@ impl Connection {
                 self.count_replies(reserved);
                 self.is_state_dirty = true;
                 self.last_task_bytes = self.output.len() - before;
-                self.pipeline.observe(Event::Completion { requests: 1, bytes: self.last_task_bytes });
+                self.pipeline.observe(Event::Answered { requests: 1, bytes: self.last_task_bytes });
             }
         }
         self.write_messages(self.pipeline.output_max);
@@ -640,7 +640,7 @@ impl Connection {
     }
 
     /// Publishes the messages of scripts before their replies, as routers do before cluster version 11.
-    fn publish_first(&mut self, messages: Vec<Publish>, answered: Completion) {
+    fn publish_first(&mut self, messages: Vec<Publish>, answered: Finished) {
         let pubsub = Arc::clone(&self.node.pubsub);
         let publishing = tokio::spawn(async move { pubsub.publish(messages).await }.boxed());
         self.in_flight.push_front(Box::pin(publishing.map(|_| answered)));
@@ -653,7 +653,7 @@ impl Connection {
         let origin = self.origin.clone();
         self.in_flight.push_front(Box::pin(async move {
             Replanner { node, client, origin }.complete(&mut run).await;
-            Completion::Run(run, None)
+            Finished::Run(run, None)
         }));
     }
 
@@ -669,7 +669,7 @@ impl Connection {
             let _ = drained.await;
             let reserved = budget.reserve(bytes.max(LIGHT_ANSWERS_BYTES_MAX)).await;
             run.refill(&shards).await;
-            Completion::Run(run, reserved)
+            Finished::Run(run, reserved)
         }));
     }
 }

@@ -33,7 +33,7 @@ impl RaftTypeConfig for TypeConfig {
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
-        = Completion<T>
+        = Callback<T>
     where
         T: OptionalSend + 'static;
     type Batch<T>
@@ -72,15 +72,15 @@ impl fmt::Display for Payload {
 }
 
 /// A callback that the engine calls with the result on its own task, so that no other task has to be woken.
-pub(crate) struct Completion<T>(Box<dyn FnOnce(T) + Send>);
+pub(crate) struct Callback<T>(Box<dyn FnOnce(T) + Send>);
 
-impl<T> Completion<T> {
+impl<T> Callback<T> {
     pub(crate) fn new(call: impl FnOnce(T) + Send + 'static) -> Self {
         Self(Box::new(call))
     }
 }
 
-impl<T: OptionalSend + 'static> Responder<TypeConfig, T> for Completion<T> {
+impl<T: OptionalSend + 'static> Responder<TypeConfig, T> for Callback<T> {
     fn on_complete(self, result: T) {
         (self.0)(result);
     }

@@ -162,7 +162,7 @@ impl Pipeline {
             Event::Started => self.start(),
             Event::Backpressure => self.gate = Gate::Backpressure,
             Event::GateOpened => self.gate = Gate::Open,
-            Event::Completion { requests, bytes } => self.answer(requests, bytes),
+            Event::Answered { requests, bytes } => self.answer(requests, bytes),
             Event::Postponed => self.read_pace = ReadPace::default(),
             Event::WriteFailed { unread } => {
                 self.skipped_below = self.decoded + unread as u64;

@@ -28,7 +28,7 @@ pub enum Event {
     /// The answers of a run are too large to fetch at once.
     Postponed,
     /// A run or a task is done.
-    Completion { requests: usize, bytes: usize },
+    Answered { requests: usize, bytes: usize },
     /// A write failed while this many bytes of input were still undecoded.
     WriteFailed { unread: usize },
     /// The socket did not accept all of the output.

@@ -162,7 +162,7 @@ impl ScriptedConnection {
         let requests = run.len();
         let bytes = run.len() * self.reply_bytes;
         self.unsent += bytes;
-        self.pipeline.observe(Event::Completion { requests, bytes });
+        self.pipeline.observe(Event::Answered { requests, bytes });
     }
 }
 
@@ -175,7 +175,7 @@ fn few_large_requests_are_in_flight_at_a_time() {
         pipeline.observe(Event::Started);
         assert_eq!(pipeline.next(0, true), next);
     }
-    pipeline.observe(Event::Completion { requests: 1, bytes: 5 });
+    pipeline.observe(Event::Answered { requests: 1, bytes: 5 });
     assert_eq!(pipeline.next(0, true), Action::Decode);
 }
 

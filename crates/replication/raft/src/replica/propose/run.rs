@@ -22,7 +22,7 @@ use crate::replica::propose::plan::{Plan, Step};
 use crate::replica::propose::preflight::{BatchNumber, Preflight, Scripts};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::stamps::{SETTLE_POLL_INTERVAL, Stamps};
-use crate::type_config::{ClientWriteResult, Completion, Payload};
+use crate::type_config::{Callback, ClientWriteResult, Payload};
 
 /// The least time between two batches for deadlines. Each does a limited amount of work, and clients get the time in between.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -234,10 +234,10 @@ impl Proposer {
         let Some(payload) = self.check(Some(number), payload).await else { return Ok(()) };
         let queue = Arc::clone(&self.queue);
         let proposed = Instant::now();
-        let completion = BatchCompletion { queue, number: Some(number), proposed };
-        let completion = Completion::new(move |result| completion.complete(result));
-        let request = self.raft.write(Payload(payload)).responder(completion);
-        // If the Raft engine has stopped, it drops the completion, which answers all submitters.
+        let callback = BatchCallback { queue, number: Some(number), proposed };
+        let callback = Callback::new(move |result| callback.complete(result));
+        let request = self.raft.write(Payload(payload)).responder(callback);
+        // If the Raft engine has stopped, it drops the callback, which answers all submitters.
         request.await.map(drop).map_err(|_| ProposeError::ShuttingDown)
     }
 
@@ -300,12 +300,12 @@ impl Proposer {
     async fn propose_expiry(&mut self) {
         self.preflight.forget_answered();
         let flag = Flag::raise(&self.queue.is_expiring);
-        let completion = Completion::new(move |_| drop(flag));
+        let callback = Callback::new(move |_| drop(flag));
         // Without any part it would be a checkpoint, and a hundred of those a second displace the one that a comparison needs.
         let mut batch = BatchBuilder::new(self.stamps.next());
         batch.push_part(&PartBuilder::new(SessionId::NONE, 0, 0).finish());
         let Some(payload) = self.check(None, batch.finish()).await else { return };
-        if self.raft.write(Payload(payload)).responder(completion).await.is_err() {
+        if self.raft.write(Payload(payload)).responder(callback).await.is_err() {
             tracing::debug!(shard = %self.shard, "the Raft engine has stopped");
         }
     }
@@ -340,14 +340,14 @@ impl LeaderTerm {
 }
 
 /// Reports a batch's result, even if the engine drops it without one.
-struct BatchCompletion {
+struct BatchCallback {
     queue: Arc<ProposeQueue>,
     /// Taken once the engine has answered.
     number: Option<u64>,
     proposed: Instant,
 }
 
-impl BatchCompletion {
+impl BatchCallback {
     fn complete(mut self, result: ClientWriteResult) {
         let number = self.number.take().expect("a batch is completed once");
         if result.is_ok() {
@@ -357,7 +357,7 @@ impl BatchCompletion {
     }
 }
 
-impl Drop for BatchCompletion {
+impl Drop for BatchCallback {
     fn drop(&mut self) {
         if let Some(number) = self.number {
             self.queue.lose(number);
