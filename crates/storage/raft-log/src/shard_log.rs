@@ -179,8 +179,7 @@ impl ShardLog {
         self.truncate_after(last_kept, OnDurable::ignore())
     }
 
-    /// Like [`Self::append`], and fails like [`Self::follow_leader`] if the entries would replace committed ones. The engine does
-    /// not truncate first if those are purged already.
+    /// Like [`Self::append`], and fails like [`Self::follow_leader`] if the entries would replace committed ones.
     pub(crate) fn append_from_leader(
         &self,
         entries: Vec<LogEntry>,

@@ -29,7 +29,7 @@ pub(crate) fn find_damage(log: &ShardLog, snapshots: &SnapshotStore) -> Option<S
 }
 
 /// Checks that the latest snapshot covers everything that was purged from the log. If a snapshot is missing, the engine would
-/// start with an empty machine instead.
+/// fail to start with an error that does not count as damage.
 pub(crate) fn check_history(log: &ShardLog, snapshots: &SnapshotStore) -> Result<(), ReplicaError> {
     let purged = log.state()?.purged.map(|id| id.index);
     let covered = snapshots.latest(log.shard())?.map(|snapshot| snapshot.covered());

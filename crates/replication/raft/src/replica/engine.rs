@@ -22,6 +22,9 @@ use crate::replica::propose::linger::NodeLoad;
 use crate::timing::Timing;
 use crate::type_config::TypeConfig;
 
+#[cfg(test)]
+mod tests;
+
 /// The most log entries in one append request. The log limits how many bytes are read for it.
 const APPEND_ENTRIES_MAX: u64 = 256;
 
@@ -120,12 +123,12 @@ impl Engine {
     }
 }
 
-/// Settings that are missing here have suitable defaults.
+/// Returns the engine's configuration. Settings that are missing here have suitable defaults.
 fn engine_config(shard: ShardId, timing: &Timing) -> Config {
     let config = Config {
         cluster_name: format!("shard {shard}"),
         // The proposer triggers heartbeats, so that those of all shards are sent together. The engine only uses the interval for
-        // how often it checks its clock, which is about five times per interval, and for how long it waits for an answer.
+        // how long it waits for an answer.
         enable_heartbeat: false,
         heartbeat_interval: timing.election_min_ms - 1,
         election_timeout_min: timing.election_min_ms,

@@ -5,8 +5,8 @@
 //! append stream has no deadline. It ends when its connection does.
 //!
 //! If a follower reports a conflict at a log entry that it had acknowledged, it has been rolled back. The engine must
-//! not see that, because it treats it as fatal. So the peer counts as unreachable until it is rebuilt
-//! ([`crate::replica::watermarks`]).
+//! not see that: it fails an assertion, or without assertions still counts the lost entries as stored. So the peer counts as
+//! unreachable until it is rebuilt ([`crate::replica::watermarks`]).
 
 use std::future::Future;
 use std::time::Duration;
@@ -247,8 +247,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             });
         }
         Box::pin(async move {
-            // The first request is taken before the stream is opened. The engine waits here after a failure, and would try again
-            // without a pause if opening failed before that.
+            // The stream is opened only for a request, because the first one carries the target and the history.
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
@@ -260,8 +259,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let history = self.network.history().await.map_err(|status| rpc_error(&status))?;
             let first =
                 wire::AppendRequest { history, ..convert::append_to_wire(first, Some(self.target())) };
-            // The engine only opens another stream once the input has been dropped. So the input ends when the responses are
-            // dropped, and not only when the connection notices that.
+            // The requests end as soon as the responses do, even while a commit index is held back.
             let (ended_with_responses, ended) = oneshot::channel::<std::convert::Infallible>();
             // Every node acts on its own replica of the metadata, so that must not lag.
             let rest = match self.network.shard {

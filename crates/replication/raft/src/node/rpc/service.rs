@@ -336,7 +336,7 @@ async fn handle_transfer(
     let from = convert::vote_from_wire(request.from_leader)?;
     let last = request.last.map(convert::log_id_from_wire);
     if request.successor != replica.id.get() {
-        // The engine would drop this replica's lease, and its own election timeout would expire at once. It would then compete
+        // The engine would drop this replica's lease, and its own election timeout could expire at once. It would then compete
         // with the successor, and win whenever its id is greater. The successor does not need that lease to be dropped, because
         // its vote request says that it is a transfer.
         return Ok(convert::transfer_response_to_wire(Ok(())));
