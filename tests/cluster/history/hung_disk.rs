@@ -19,7 +19,10 @@ const READ_OLD_ENTRIES: &str = "XREADGROUP GROUP g c COUNT 100 STREAMS old >";
 
 /// A cluster with entries that are only in files, and the node that leads their shard.
 fn cluster_with_history() -> (Cluster, u16) {
-    let cluster = start(MIB);
+    with_history(start(MIB))
+}
+
+fn with_history(cluster: Cluster) -> (Cluster, u16) {
     Stream::new("old").add(&cluster, 3000);
     ok(&mut cluster.connect(0), "XGROUP CREATE old g 0");
     for node in 0..NODES {
@@ -78,14 +81,70 @@ fn a_leader_whose_disk_hangs_hands_over_and_stops_in_time() {
     cluster.wait_until_healthy();
 }
 
+/// A cluster in which one follower of the shard applies nothing.
+struct StalledFollower {
+    cluster: Cluster,
+    first_leader: u16,
+    /// It has the greater id of the two followers, and so would campaign first after the leader's exit.
+    stalled: u16,
+    healthy: u16,
+}
+
+impl StalledFollower {
+    /// Starts the cluster, with election timeouts so long that a busy machine changes no leader. `election_min_ms` is that of the stalled
+    /// follower, and the others have 2,900.
+    fn start(election_min_ms: i64) -> Self {
+        let settings = format!(
+            "history-memory = {MIB}\nenable-debug-command = 'local'\nelection-min-ms = 2900\nelection-max-ms = 3000"
+        );
+        let (mut cluster, first_leader) = with_history(Cluster::start_with(NODES, 1, &settings));
+        let followers: Vec<_> = (0..NODES).filter(|node| *node != first_leader).collect();
+        let healthy = followers[0];
+        let stalled = followers[1];
+        // The restart also empties its cache of history.
+        cluster.signal(stalled, Signal::TERM);
+        cluster.configure(stalled, |config| {
+            config.insert("election-min-ms".to_owned(), election_min_ms.into());
+        });
+        cluster.restart(stalled);
+        cluster.wait_until_healthy();
+        ok(&mut cluster.connect(stalled), &format!("{HANG} READ .history"));
+        ok(&mut cluster.connect(healthy), READ_OLD_ENTRIES);
+        wait_for_finding(&cluster, "replica-stalled", stalled, "a read of");
+        Self { cluster, first_leader, stalled, healthy }
+    }
+
+    fn wait_for_equal_logs(&self) {
+        self.cluster.wait_until("all replicas have the same log", |cluster| {
+            let replicas = &cluster.status(self.healthy)["shards"][1]["replicas"];
+            let last = &replicas[0]["last_log"];
+            last.is_u64() && *last == replicas[1]["last_log"] && *last == replicas[2]["last_log"]
+        });
+    }
+
+    /// Counts how often the stalled follower has become the leader. It soon hands over, so only its log shows that.
+    fn terms_led(&self) -> usize {
+        let path = self.cluster.data().join(format!("node-{}.log", self.stalled + 1));
+        let log = std::fs::read_to_string(path).expect("the node has a log");
+        let changes = log.lines().filter(|line| line.contains("leadership changed"));
+        changes.filter(|line| line.contains("shard=1 ") && line.contains("leads=true")).count()
+    }
+
+    /// Ends or suspends the leader, and checks that only the healthy follower takes over.
+    fn assert_healthy_takes_over(&self, signal: Signal) {
+        self.wait_for_equal_logs();
+        let led_before = self.terms_led();
+        self.cluster.signal(self.first_leader, signal);
+        wait_for_write(&self.cluster, self.healthy);
+        self.cluster.kill(self.first_leader);
+        assert_eq!(self.terms_led(), led_before, "the stalled follower has led");
+    }
+}
+
 #[test]
 fn a_follower_that_applies_nothing_still_votes_but_does_not_lead() {
-    let (cluster, first) = cluster_with_history();
-    let stuck = (first + 1) % NODES;
-    let healthy = (first + 2) % NODES;
-    ok(&mut cluster.connect(stuck), &format!("{HANG} READ .history"));
-    let mut client = cluster.connect(healthy);
-    ok(&mut client, READ_OLD_ENTRIES);
+    let shard = StalledFollower::start(2900);
+    let mut client = shard.cluster.connect(shard.healthy);
     // Each is large enough to be applied by itself, and together they are more than the engine queues by default.
     let value = "x".repeat(65 * 1024);
     for _ in 0..1200 {
@@ -93,10 +152,25 @@ fn a_follower_that_applies_nothing_still_votes_but_does_not_lead() {
             !client.command(&["XADD", "live", "MAXLEN", "1", "*", "v", &value]).expect("a reply").is_error()
         );
     }
-    wait_for_finding(&cluster, "replica-stalled", stuck, "a read of");
-    cluster.kill(first);
-    wait_for_write(&cluster, healthy);
-    assert_eq!(cluster.status(healthy)["shards"][1]["leader"], healthy + 1);
+    shard.assert_healthy_takes_over(Signal::KILL);
+}
+
+#[test]
+fn a_stalled_follower_lets_another_campaign_first_although_its_timeout_is_shorter() {
+    StalledFollower::start(300).assert_healthy_takes_over(Signal::STOP);
+}
+
+#[test]
+fn a_stalled_follower_leads_if_no_other_has_the_whole_log() {
+    let mut shard = StalledFollower::start(2900);
+    let led_before = shard.terms_led();
+    shard.cluster.kill(shard.healthy);
+    shard.cluster.wait_for_exit(shard.healthy);
+    wait_for_write(&shard.cluster, shard.first_leader);
+    shard.cluster.kill(shard.first_leader);
+    shard.cluster.restart(shard.healthy);
+    wait_for_write(&shard.cluster, shard.healthy);
+    assert!(shard.terms_led() > led_before);
 }
 
 #[test]

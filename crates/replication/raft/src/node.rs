@@ -631,6 +631,7 @@ impl RaftNode {
                 lease_reads: self.options.timing.lease_reads,
                 hosted: Arc::clone(&self.hosted),
                 lifetime: Arc::clone(&self.lifetime),
+                info: self.directory.info.subscribe(),
             },
         }
     }

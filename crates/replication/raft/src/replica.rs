@@ -58,7 +58,7 @@ use self::convert::leader_to_log;
 use self::data::check_history;
 use self::divergence::lineage::{Divergence, Lineage};
 use self::divergence::{Verdict, compare_logs, save_entries};
-use self::election_clock::ElectionClock;
+use self::election_clock::{ElectionClock, Suspension};
 use self::engine::{Engine, ReplicaContext};
 use self::leadership::Leadership;
 use self::leadership_task::LeadershipTask;
@@ -423,6 +423,22 @@ impl Replica {
     /// `Timing::read_lease`.
     pub(crate) async fn may_vote(&self) {
         tokio::time::sleep_until(self.votes_from).await;
+    }
+
+    /// Keeps the replica from campaigning when its election timeout expires. It still votes, and accepts a leadership transfer.
+    pub(crate) fn suspend_elections(&self, reason: Suspension) {
+        let mut suspensions = self.election_clock.suspensions.lock();
+        if suspensions.insert(reason) {
+            self.raft.runtime_config().elect(false);
+        }
+    }
+
+    /// Lets the replica campaign again, unless its elections are also suspended for another reason.
+    pub(crate) fn resume_elections(&self, reason: Suspension) {
+        let mut suspensions = self.election_clock.suspensions.lock();
+        if suspensions.remove(&reason) && suspensions.is_empty() {
+            self.raft.runtime_config().elect(true);
+        }
     }
 
     /// Stops the tasks and the engine. Pending proposals are answered now.

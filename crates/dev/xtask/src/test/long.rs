@@ -1,7 +1,7 @@
 //! The tests of `tests/extended.rs` that run in the slow step `long rust` instead of the step of their module. Each takes about half
 //! a minute or more on two slow cores. Python's tests have the marker `long`.
 
-pub const TESTS: [&str; 21] = [
+pub const TESTS: [&str; 23] = [
     "backup::archive::a_wrong_retention_is_undone_and_a_stopped_archiver_is_reported",
     "backup::resharding::an_interrupted_backup_continues_on_nodes_that_have_joined_since_it_began",
     "backup::resharding::data_directories_are_whole_at_any_moment_of_a_migration",
@@ -12,6 +12,8 @@ pub const TESTS: [&str; 21] = [
     "cluster::health::lost_writes_are_reported_until_their_file_is_removed_and_can_be_sent_again",
     "cluster::history::erasure::an_erasure_does_not_unshare_files_on_a_short_disk",
     "cluster::history::hung_disk::a_follower_that_applies_nothing_still_votes_but_does_not_lead",
+    "cluster::history::hung_disk::a_stalled_follower_leads_if_no_other_has_the_whole_log",
+    "cluster::history::hung_disk::a_stalled_follower_lets_another_campaign_first_although_its_timeout_is_shorter",
     "cluster::history::hung_disk::doctor_reports_a_shard_whose_followers_both_hang",
     "cluster::history::moves::a_large_stream_shares_its_files_or_is_refused_for_lack_of_space",
     "cluster::moves::commands_for_the_new_key_wait_for_the_stream_and_others_do_not",

@@ -1,11 +1,9 @@
-//! Lets the engine's clock run only where an election may be due.
+//! Counts the node's ticks for one replica: since it heard from a leader or a majority, and since it began a leadership transfer.
+//! It also holds the reasons for which the replica does not campaign.
 //!
-//! For each replica, the engine checks its clock about 17 times a second. The only purpose is to campaign once the
-//! leader has been silent for an election timeout. A leader does not need that, and neither does a follower that has
-//! just heard from its leader. So on each tick, the node stops the clocks of those replicas and lets the others run. A
-//! follower's clock starts at most two ticks after the follower last heard from its leader, which is earlier than the
-//! shortest election timeout.
+//! The engine has timers of its own for elections.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use parking_lot::Mutex;
@@ -13,6 +11,17 @@ use rivermark_types::Term;
 
 /// After this many ticks without a majority, a leader counts as cut off.
 const NO_QUORUM_TICKS_MAX: u32 = 5;
+
+/// Why a replica does not campaign when its election timeout expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Suspension {
+    /// Its node is about to stop.
+    Draining,
+    /// It is about to be removed and rebuilt.
+    Rebuilding,
+    /// It lets the others campaign first.
+    Stalled,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct ElectionClock {
@@ -24,22 +33,23 @@ pub(crate) struct ElectionClock {
     no_quorum_ticks: AtomicU32,
     /// The last term in which this replica began a leadership transfer, and the number of ticks since.
     transfer: Mutex<Option<(Term, u32)>>,
+    pub(crate) suspensions: Mutex<BTreeSet<Suspension>>,
     /// Locked while the leader steps down, which takes as long as its log needs to store a vote.
     pub(crate) stepping_down: tokio::sync::Mutex<()>,
 }
 
 impl ElectionClock {
-    /// Must be called whenever the replica has accepted a message from its leader.
+    /// Records that the replica has accepted a message from its leader.
     pub(crate) fn heard_leader(&self) {
         self.heard_leader.store(true, Ordering::Relaxed);
     }
 
-    /// Must be called once per tick. Returns whether the clock must run until the next one.
-    pub(crate) fn is_needed(&self, leads: bool) -> bool {
+    /// Counts a tick, and returns the number of ticks since the replica last led or heard from a leader.
+    pub(crate) fn count_silent_tick(&self, leads: bool) -> u32 {
         let is_silent = !self.heard_leader.swap(false, Ordering::Relaxed) && !leads;
         let ticks = if is_silent { self.silent_ticks.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
         self.silent_ticks.store(ticks, Ordering::Relaxed);
-        is_silent
+        ticks
     }
 
     /// Whether this is a leader that has lost its quorum, and so cannot know whether another one has been elected. A
@@ -54,14 +64,14 @@ impl ElectionClock {
         since.is_some_and(|since| since.is_multiple_of(ticks))
     }
 
-    /// Must be called once per tick. `lacks_quorum` is true for a leader that has not heard from a majority recently.
+    /// Counts a tick. `lacks_quorum` is true for a leader that has not heard from a majority recently.
     pub(crate) fn note_majority(&self, lacks_quorum: bool) {
         let ticks =
             if lacks_quorum { self.no_quorum_ticks.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
         self.no_quorum_ticks.store(ticks, Ordering::Relaxed);
     }
 
-    /// Another attempt in the same term does not extend the deadline.
+    /// Records that a leadership transfer has begun. Another attempt in the same term does not extend the deadline.
     pub(crate) fn note_transfer(&self, term: Term) {
         let mut transfer = self.transfer.lock();
         *transfer = transfer.filter(|(began_in, _)| *began_in == term).or(Some((term, 0)));
@@ -71,8 +81,7 @@ impl ElectionClock {
         self.transfer.lock().is_some_and(|(began_in, _)| began_in == term)
     }
 
-    /// A leader must call this once per tick. Returns whether its leadership transfer began more than `ticks_max` ticks
-    /// ago.
+    /// Counts a tick of a leader, and returns whether its leadership transfer began more than `ticks_max` ticks ago.
     pub(crate) fn has_transfer_failed(&self, term: Term, ticks_max: u32) -> bool {
         let mut transfer = self.transfer.lock();
         let Some((_, ticks)) = transfer.as_mut().filter(|(began_in, _)| *began_in == term) else {
@@ -80,16 +89,6 @@ impl ElectionClock {
         };
         *ticks = ticks.saturating_add(1);
         *ticks > ticks_max
-    }
-
-    pub(crate) fn silent_ticks(&self) -> u32 {
-        self.silent_ticks.load(Ordering::Relaxed)
-    }
-
-    /// Whether the number of ticks without a leader is now a multiple of `ticks`.
-    pub(crate) fn has_been_silent_for(&self, ticks: u32) -> bool {
-        let silent = self.silent_ticks();
-        silent > 0 && silent.is_multiple_of(ticks)
     }
 }
 
@@ -125,14 +124,10 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_runs_only_if_no_leader_was_heard_since_the_last_tick() {
+    fn silent_ticks_are_counted_until_a_leader_is_heard() {
         let clock = ElectionClock::default();
-        assert!(clock.is_needed(false), "nobody leads yet");
+        assert_eq!(clock.count_silent_tick(false), 1, "nobody leads yet");
         clock.heard_leader();
-        assert!(!clock.is_needed(false));
-        assert!(clock.is_needed(false), "the leader fell silent");
-        assert!(clock.is_needed(false));
-        assert!(clock.has_been_silent_for(2) && !clock.has_been_silent_for(3));
-        assert!(!clock.is_needed(true) && !clock.has_been_silent_for(1));
+        assert_eq!([false, false, false, true].map(|leads| clock.count_silent_tick(leads)), [0, 1, 2, 0]);
     }
 }

@@ -1,5 +1,4 @@
-//! Checks each replica on every tick: its election clock may have to run, it may have stalled or lost its quorum, or its
-//! leadership transfer may have failed.
+//! Checks each replica on every tick: it may have stalled or lost its quorum, or its leadership transfer may have failed.
 
 use std::sync::Arc;
 
@@ -12,10 +11,12 @@ use crate::node::leadership::leaders::Leaders;
 use crate::node::leadership::stall_monitor::StallMonitor;
 use crate::node::leadership::{fast_failover, quorum_loss, transfer};
 use crate::replica::Replica;
+use crate::replica::election_clock::Suspension;
 use crate::replica::leadership::Leadership;
 use crate::timing::Timing;
 
-/// How many election timeouts a replica waits before it checks whether an election can succeed.
+/// How many election timeouts a replica waits before it checks whether an election can succeed, and before it campaigns although it
+/// is stalled. The others campaign after at most two.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
 
 pub(crate) struct ElectionMonitor {
@@ -41,7 +42,7 @@ impl ElectionMonitor {
                     let replicas = self.hosted.all();
                     let stalls = self.stalls.sample(&replicas);
                     for replica in replicas {
-                        let is_stalled = stalls.disk.current.max(stalls.of_shard(replica.shard).current) >= HANDOVER_AFTER;
+                        let is_stalled = stalls.current(replica.shard) >= HANDOVER_AFTER;
                         // A shard's time keeps running while nothing else reads it.
                         replica.stamps.next();
                         check_replica(&self.leaders, replica, is_stalled, timeout_ticks);
@@ -53,7 +54,8 @@ impl ElectionMonitor {
     }
 }
 
-/// `timeout_ticks` is the number of ticks without a leader after which a replica looks for the cause.
+/// Counts a tick for a replica, and acts on what is overdue. `timeout_ticks` is the number of ticks without a leader after which a
+/// replica looks for the cause.
 fn check_replica(leaders: &Leaders, replica: Arc<Replica>, is_stalled: bool, timeout_ticks: u32) {
     let Leadership { term, is_local_leader: leads, .. } = *replica.leadership().borrow();
     if leads
@@ -66,17 +68,20 @@ fn check_replica(leaders: &Leaders, replica: Arc<Replica>, is_stalled: bool, tim
     if replica.election_clock.is_cut_off() {
         replica.proposals.refuse_behind_in_flight();
     }
-    let is_needed = replica.election_clock.is_needed(leads);
+    let silent_ticks = replica.election_clock.count_silent_tick(leads);
     // A stalled replica lets the others campaign first. It may have the longest log, though, and then only it can win.
-    let defers = is_stalled && replica.election_clock.silent_ticks() < timeout_ticks;
-    replica.raft.runtime_config().tick(is_needed && !defers);
-    if !is_needed && !replica.election_clock.is_cut_off() {
+    if is_stalled && silent_ticks < timeout_ticks {
+        replica.suspend_elections(Suspension::Stalled);
+    } else {
+        replica.resume_elections(Suspension::Stalled);
+    }
+    if silent_ticks == 0 && !replica.election_clock.is_cut_off() {
         *replica.lost_majority.lock() = None;
     }
     if replica.election_clock.has_been_cut_off_for(timeout_ticks) {
         spawn(quorum_loss::check_quorum_loss(Arc::clone(&replica)));
     }
-    if replica.election_clock.has_been_silent_for(timeout_ticks) {
+    if silent_ticks > 0 && silent_ticks.is_multiple_of(timeout_ticks) {
         spawn(quorum_loss::check_quorum_loss(Arc::clone(&replica)));
         spawn(fast_failover::lead_as_learner(replica));
     }

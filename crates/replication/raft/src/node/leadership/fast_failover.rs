@@ -5,6 +5,9 @@
 //! the survivors compare their last log ids, and the one with the longest log campaigns immediately. Its vote request
 //! is marked as a leadership transfer, so that voters grant it although the lease has not expired.
 //!
+//! Of two replicas with equal logs, one that is stalled leaves the campaign to one that is not. If that one fails, the election
+//! timeout follows.
+//!
 //! A learner campaigns only if no voter can win. That happens if a leader died after sending its first log entry to
 //! that learner alone, and the voter that would win needs the learner's vote, because the membership was changing, but
 //! has a shorter log. Such a learner transfers its leadership immediately.
@@ -13,7 +16,7 @@
 //! other, and reads rely on a quorum, not on a clock. If no candidate wins here, the lease expires, and the engine's
 //! own elections follow. Lease reads do rely on clocks, so with them followers always wait for the lease to expire.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,10 +26,13 @@ use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::spawn;
 use rivermark_types::{NodeId, ReplicaId};
 use rivermark_wire::raft::raft_client::RaftClient;
+use tokio::sync::watch;
 use tonic::Status;
 
 use crate::node::hosted::HostedReplicas;
+use crate::node::leadership::handover::HANDOVER_AFTER;
 use crate::node::lifetime::Lifetime;
+use crate::node::peers::node_info::{NodeInfo, NodeStalls};
 use crate::replica::membership::members::is_majority;
 use crate::replica::{Replica, convert};
 use crate::type_config::{LogId, TypeConfig, Vote};
@@ -54,24 +60,36 @@ pub(crate) struct FastFailover {
     pub(crate) lease_reads: bool,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) lifetime: Arc<Lifetime>,
+    /// The info that this node reports to its peers.
+    pub(crate) info: watch::Receiver<NodeInfo>,
 }
 
 impl FastFailover {
-    /// Starts an election in each shard that was led by node `gone`, whose process has exited.
-    pub(crate) fn on_peer_exit(&self, gone: NodeId) {
+    /// Starts an election in each shard that was led by node `gone`, whose process has exited. `peers` are the reachable ones.
+    pub(crate) fn on_peer_exit(&self, gone: NodeId, peers: &BTreeMap<NodeId, NodeStalls>) {
         if self.lease_reads {
             return;
         }
+        let own = self.info.borrow().stalls.clone();
         for replica in self.hosted.all() {
             if replica.leadership().borrow().leader == Some(gone) {
-                spawn(campaign_if_first(replica, gone, Arc::clone(&self.lifetime)));
+                let nodes =
+                    peers.iter().map(|(node, stalls)| (*node, stalls)).chain([(replica.id.node(), &own)]);
+                let healthy = nodes.filter(|(_, stalls)| stalls.current(replica.shard) < HANDOVER_AFTER);
+                let healthy = healthy.map(|(node, _)| node).collect();
+                spawn(campaign_if_first(replica, gone, healthy, Arc::clone(&self.lifetime)));
             }
         }
     }
 }
 
-/// Campaigns unless a replica with a longer log does so first.
-async fn campaign_if_first(replica: Arc<Replica>, gone: NodeId, lifetime: Arc<Lifetime>) {
+/// Campaigns unless a better candidate does so first. `healthy` are the reachable nodes on which the shard is not stalled.
+async fn campaign_if_first(
+    replica: Arc<Replica>,
+    gone: NodeId,
+    healthy: BTreeSet<NodeId>,
+    lifetime: Arc<Lifetime>,
+) {
     let mut others = replica.voter_ids();
     let is_voter = others.remove(&replica.id);
     if !is_voter || lifetime.is_draining() {
@@ -79,10 +97,16 @@ async fn campaign_if_first(replica: Arc<Replica>, gone: NodeId, lifetime: Arc<Li
     }
     others.retain(|other| other.node() != gone);
     let Some(own) = log_position(&replica).await else { return };
-    let ahead = ahead_of(&replica, &others, &own).await;
+    let answers = pre_vote_all(&replica, &others, question(&replica)).await;
     if replica.network.check_watermark(None).is_err() {
         return;
     }
+    let candidate =
+        |id: ReplicaId, last_log_id| Candidate { last_log_id, is_healthy: healthy.contains(&id.node()), id };
+    let answered: Vec<_> =
+        answers.iter().map(|(other, answer)| candidate(*other, answer.last_log_id)).collect();
+    let healthy_others = others.iter().filter(|other| healthy.contains(&other.node())).count();
+    let Some(ahead) = rank(candidate(replica.id, own.last_log_id), &answered, healthy_others) else { return };
     let mut leadership = replica.leadership();
     let settled = leadership.wait_for(|leadership| leadership.leader != Some(gone));
     if tokio::time::timeout(CANDIDATE_STAGGER * ahead, settled).await.is_ok() {
@@ -90,6 +114,26 @@ async fn campaign_if_first(replica: Arc<Replica>, gone: NodeId, lifetime: Arc<Li
     }
     tracing::info!(shard = %replica.shard(), %gone, ahead, "the leader's process has exited; starting an election immediately");
     campaign(&replica, own.vote).await;
+}
+
+/// A voter that has survived its leader. The greatest campaigns first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    last_log_id: Option<LogId>,
+    is_healthy: bool,
+    id: ReplicaId,
+}
+
+/// Returns how many of those that have answered should campaign before `own`, or `None` if it is stalled and a healthy voter may win.
+/// `healthy_others` also counts the voters that have not answered.
+fn rank(own: Candidate, answered: &[Candidate], healthy_others: usize) -> Option<u32> {
+    let healthy_behind =
+        answered.iter().filter(|other| other.is_healthy && other.last_log_id < own.last_log_id);
+    if !own.is_healthy && healthy_behind.count() < healthy_others {
+        return None;
+    }
+    let ahead = answered.iter().filter(|other| **other > own).count();
+    Some(u32::try_from(ahead).expect("a shard has few replicas"))
 }
 
 /// Campaigns although the leader's lease may not have expired. The engine does so only if its vote is still `vote`.
@@ -134,23 +178,14 @@ pub(crate) async fn lead_as_learner(replica: Arc<Replica>) {
     campaign(&replica, own.vote).await;
 }
 
-/// A pre-vote request without side effects, whose response carries the last log id.
+/// Returns a pre-vote request without side effects, whose response carries the last log id.
 fn question(replica: &Replica) -> VoteRequest<TypeConfig> {
     VoteRequest::new(replica.vote(), None)
 }
 
-/// This replica's own vote and last log id; `None` if the engine has stopped.
+/// Returns this replica's own vote and last log id; `None` if the engine has stopped.
 pub(crate) async fn log_position(replica: &Replica) -> Option<VoteResponse<TypeConfig>> {
     replica.raft.pre_vote(question(replica)).await.ok()
-}
-
-/// Returns how many of the others should campaign before this replica: those with a longer log, and those with an equal log and a
-/// greater id.
-async fn ahead_of(replica: &Replica, others: &BTreeSet<ReplicaId>, own: &VoteResponse<TypeConfig>) -> u32 {
-    let own = (own.last_log_id, replica.id);
-    let answers = pre_vote_all(replica, others, question(replica)).await;
-    let ahead = answers.into_iter().filter(|(other, answer)| (answer.last_log_id, *other) > own).count();
-    u32::try_from(ahead).expect("a shard has few replicas")
 }
 
 /// Sends a pre-vote request to these replicas. Omits those that do not respond in time.
@@ -180,6 +215,29 @@ mod tests {
 
     use super::*;
     use crate::type_config::LeaderId;
+
+    #[test]
+    fn a_stalled_replica_campaigns_only_if_no_healthy_one_can_win() {
+        let candidate = |id: u64, index, is_healthy| Candidate {
+            last_log_id: Some(LogId { leader_id: LeaderId { term: 1, node_id: 9.into() }, index }),
+            is_healthy,
+            id: id.into(),
+        };
+        let healthy = |id, index| candidate(id, index, true);
+        let stalled = |id, index| candidate(id, index, false);
+        for (case, own, answered, healthy_others, expected) in [
+            ("the greater id goes first", healthy(1, 7), vec![healthy(2, 7)], 1, Some(1)),
+            ("the longer log goes first", healthy(1, 8), vec![healthy(2, 7)], 1, Some(0)),
+            ("a stalled equal is passed over", healthy(1, 7), vec![stalled(2, 7)], 0, Some(0)),
+            ("and does not campaign", stalled(2, 7), vec![healthy(1, 7)], 1, None),
+            ("even if the healthy one answers late", stalled(2, 7), vec![], 1, None),
+            ("only the stalled one can win", stalled(1, 8), vec![healthy(2, 7)], 1, Some(0)),
+            ("so the healthy one waits", healthy(2, 7), vec![stalled(1, 8)], 0, Some(1)),
+            ("all are stalled", stalled(2, 7), vec![stalled(1, 7)], 0, Some(0)),
+        ] {
+            assert_eq!(rank(own, &answered, healthy_others), expected, "{case}");
+        }
+    }
 
     /// A shard on nodes 1, 2 and 3 is moving from 2 to 4. Node 3 was elected, sent its first log entry to 4 alone, and died.
     /// Node 1, whose log ends in the term before, needs the vote of 4. Node 2 is behind both.

@@ -13,6 +13,7 @@ use crate::node::leadership::fast_failover::log_position;
 use crate::node::leadership::handover::followers;
 use crate::node::peers::states::PeerStates;
 use crate::replica::Replica;
+use crate::replica::election_clock::Suspension;
 use crate::type_config::Vote;
 
 /// How long to wait before trying again once every follower has been tried.
@@ -26,7 +27,7 @@ pub(crate) async fn transfer_all(hosted: &HostedReplicas, peers: &PeerStates, de
     let mut replicas = hosted.all();
     replicas.retain(|replica| replica.voters().len() > 1);
     for replica in &replicas {
-        replica.raft.runtime_config().elect(false);
+        replica.suspend_elections(Suspension::Draining);
     }
     let transfers = replicas.iter().map(|replica| transfer_one(replica, peers, deadline));
     futures_util::future::join_all(transfers).await.into_iter().all(|is_transferred| is_transferred)
@@ -64,9 +65,10 @@ pub(crate) async fn transfer_one(replica: &Replica, peers: &PeerStates, deadline
 
 /// Ends the term of a leader that cannot transfer its leadership, so that an ordinary election follows.
 ///
-/// The engine cannot cancel a leadership transfer, and accepts no writes once one has begun. Followers do not campaign
-/// either, as long as a damaged replica makes this node check which of them respond. So the leader votes for a replica
-/// that does not exist. That replica has the lowest id, so any candidate of the same term overrides the vote.
+/// The engine accepts no writes once a transfer has begun. It ends a failed one by campaigning again, but not while its
+/// elections are suspended, as they are on a leader that is draining, damaged or stalled. Followers do not campaign either, as
+/// long as they hear from it. So the leader votes for a replica that does not exist. That replica has the lowest id, so any
+/// candidate of the same term overrides the vote.
 pub(crate) async fn step_down(replica: Arc<Replica>, term: Term, cause: &str) {
     let Ok(_once) = replica.election_clock.stepping_down.try_lock() else { return };
     tracing::warn!(shard = %replica.shard(), %term, "{cause}; stepping down");

@@ -35,6 +35,11 @@ impl NodeStalls {
     pub(crate) fn of_shard(&self, shard: ShardId) -> Stall {
         self.shards.get(&shard).copied().unwrap_or_default()
     }
+
+    /// How long the node's disk or its replica of a shard has been stalled now.
+    pub(crate) fn current(&self, shard: ShardId) -> Duration {
+        self.disk.current.max(self.of_shard(shard).current)
+    }
 }
 
 fn stall_from_wire(stall: Option<wire::Stall>) -> Stall {

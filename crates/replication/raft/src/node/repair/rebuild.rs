@@ -50,6 +50,7 @@ use crate::node::repair::image_wait;
 use crate::node::repair::removal::{Permit, Removal, RemovalGuard};
 use crate::replica::Replica;
 use crate::replica::divergence::lineage::Divergence;
+use crate::replica::election_clock::Suspension;
 
 /// How often to look for replicas that are damaged or have not joined their shards.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -205,7 +206,7 @@ impl ReplicaRebuilder {
     async fn request_removal(&self, shard: ShardId, successor: u64) -> Result<(), String> {
         let running = self.hosted.get(shard);
         if let Some(replica) = &running {
-            replica.raft.runtime_config().elect(false);
+            replica.suspend_elections(Suspension::Rebuilding);
             transfer_one(replica, &self.view.peers, Instant::now() + TRANSFER_TIMEOUT).await;
         }
         let requested_at = Instant::now();
@@ -215,7 +216,7 @@ impl ReplicaRebuilder {
             approval = Err("the leader's response arrived too late".to_owned());
         }
         if let (Some(replica), Err(_)) = (running, &approval) {
-            replica.raft.runtime_config().elect(true);
+            replica.resume_elections(Suspension::Rebuilding);
         }
         approval
     }
