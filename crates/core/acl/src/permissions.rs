@@ -106,7 +106,7 @@ impl AllowedKeys<'_> {
         self.is_all || self.patterns.iter().any(allows)
     }
 
-    /// For keys whose database is not known, such as those in logs.
+    /// Whether a key is allowed in every database. For keys whose database is not known, such as those in logs.
     pub fn contains_in_every_database(&self, key: &[u8]) -> bool {
         every_database().all(|database| self.contains(database, key))
     }
@@ -130,12 +130,13 @@ impl Permissions {
         self.selectors.iter().any(|it| it.allows_everything() && it.channels == Patterns::All)
     }
 
-    /// Such a user may have any DEADLETTER written.
+    /// Whether the user may add entries to every stream. Such a user may have any DEADLETTER written.
     pub fn may_add_to_every_stream(&self) -> bool {
         table::find(b"xadd").is_some_and(|add| self.keys_for(add).is_all())
     }
 
-    /// For a command with at most one key. A command without keys is allowed for all keys or for none.
+    /// Returns the keys that a command may use. For a command with at most one key. A command without keys is allowed for all keys
+    /// or for none.
     pub fn keys_for(&self, spec: &CommandSpec) -> AllowedKeys<'_> {
         let mut allowed = AllowedKeys::default();
         let access = spec.key_access;
@@ -219,13 +220,14 @@ impl CompiledSelector {
         Self { commands, first_arguments, keys, channels, databases }
     }
 
-    /// As in Redis, a pattern must be the very same as one of the user's.
+    /// Whether the user may use a channel or a pattern. As in Redis, a pattern must be the very same as one of the user's.
     fn allows_channel(&self, topic: Topic, name: &[u8]) -> bool {
         let Patterns::Some(patterns) = &self.channels else { return true };
         patterns.iter().any(|it| if topic == Topic::Pattern { it == name } else { glob_matches(it, name) })
     }
 
-    /// A user without channels may still subscribe to a pattern such as `*`, as clients of Sentinel do, and then gets only its events.
+    /// Checks the channels of a request. A user without channels may still subscribe to a pattern such as `*`, as clients of
+    /// Sentinel do, and then gets only its events.
     fn check_channels(
         &self,
         topic: Topic,
@@ -311,7 +313,8 @@ fn writes_all_keys(pattern: &KeyPattern) -> bool {
     pattern.access != KeyAccess::Read && pattern.pattern[..] == *b"*"
 }
 
-/// The user must be able to read every key that the patterns behind the first argument select. Without any, they select all.
+/// Checks a request that selects keys by patterns. The user must be able to read every key that the patterns behind the first
+/// argument select. Without any, they select all.
 fn check_selection(patterns: &[KeyPattern], spec: &CommandSpec, request: &Request) -> Result<(), Denial> {
     let may_read = |wanted: &[u8]| {
         let mut readable =
@@ -326,7 +329,8 @@ fn check_selection(patterns: &[KeyPattern], spec: &CommandSpec, request: &Reques
     is_allowed.then_some(()).ok_or(Denial::Key(spec.name_words()))
 }
 
-/// The user must be able to write every stream that the default would apply to, and their dead-letter streams.
+/// Checks a request that sets a default policy. The user must be able to write every stream that the default would apply to, and
+/// their dead-letter streams.
 fn check_default_policy(
     patterns: &[KeyPattern],
     spec: &CommandSpec,

@@ -40,6 +40,8 @@ impl Command {
         encode(|out| self.write(out))
     }
 
+    /// Decodes what `encode` has written.
+    ///
     /// # Errors
     /// The bytes are not a command that this release knows. A replica that finds such a log entry must stop.
     pub fn decode(bytes: &[u8]) -> Decoded<Self> {
@@ -53,6 +55,8 @@ impl Outcome {
         encode(|out| self.write(out))
     }
 
+    /// Decodes what `encode` has written.
+    ///
     /// # Errors
     /// The bytes are not an outcome that this release knows.
     pub fn decode(bytes: &[u8]) -> Decoded<Self> {
@@ -91,18 +95,20 @@ impl Topology {
 }
 
 impl Users {
-    /// Equal users give equal bytes.
+    /// Encodes the user. Equal users give equal bytes.
     pub fn encode(&self) -> Bytes {
         encode(|out| users::write(out, 7, self))
     }
 }
 
 impl User {
-    /// For the leader that runs a script of this user. The passwords are left out.
+    /// Encodes the permissions, for the leader that runs a script of this user. The passwords are left out.
     pub fn encode_permissions(&self) -> Bytes {
         encode(|out| Self { passwords: Passwords::default(), ..self.clone() }.write(out))
     }
 
+    /// Decodes a user.
+    ///
     /// # Errors
     /// The bytes have rules that this release does not know.
     pub fn decode(bytes: &[u8]) -> Decoded<Self> {

@@ -18,7 +18,7 @@ pub struct Script {
 impl Script {
     const HASH_OF_NOTHING: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";
 
-    /// For a call to a leader that probably has the source.
+    /// Drops the source, for a call to a leader that probably has it.
     pub fn without_source(self) -> Self {
         Self { source: Bytes::new(), ..self }
     }
@@ -44,7 +44,7 @@ pub struct ScriptFlags {
 impl ScriptFlags {
     const NAMES: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-    /// `None` if there is no such flag.
+    /// Adds the flag with this name. `None` if there is no such flag.
     pub fn with(self, name: &str) -> Option<Self> {
         let bit = Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name))?;
         Some(Self { bits: self.bits | 1 << bit })

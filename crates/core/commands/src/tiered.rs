@@ -86,7 +86,7 @@ pub trait Tiered {
         Roots::default()
     }
 
-    /// `None` if the machine does not need the blob.
+    /// Finds the entries that a blob holds. `None` if the machine does not need the blob.
     fn locate(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
         self.locate_all(&BTreeSet::from([blob]), blobs).into_iter().next()
     }

@@ -40,7 +40,7 @@ pub trait Host {
 
     fn log(&mut self, level: u8, message: &[u8]);
 
-    /// Is asked before the script begins, and after each command.
+    /// Returns what the script may use now. It is asked before the script begins, and after each command.
     fn allowance(&self) -> Allowance;
 }
 
@@ -105,6 +105,8 @@ impl Interpreter {
         Ok(result.unwrap_or_else(|message| format!("-ERR {}\r\n", message.replace(['\r', '\n'], " ")).into()))
     }
 
+    /// Checks that a script compiles.
+    ///
     /// # Errors
     /// The script does not compile.
     pub fn check_script(&mut self, script: &Script, limits: ScriptLimits) -> std::result::Result<(), String> {
@@ -129,7 +131,7 @@ impl Interpreter {
         }
     }
 
-    /// For work that is a command of its own, and has no extension.
+    /// Runs work that is a command of its own, and has no extension.
     fn alone<T>(
         &mut self,
         limits: ScriptLimits,
@@ -311,7 +313,7 @@ fn ask_host(
     }
 }
 
-/// Only text is compiled. Luau trusts its bytecode, so that must never come from a client.
+/// Compiles code to a function. Only text is compiled. Luau trusts its bytecode, so that must never come from a client.
 fn compile(lua: &Lua, code: &[u8], name: &str, globals: Table) -> Result<Function> {
     let bytecode = mlua::chunk::Compiler::new()
         .set_disabled_builtins(["unpack"])

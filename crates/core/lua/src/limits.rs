@@ -118,7 +118,8 @@ impl Watchdog {
         Ok(())
     }
 
-    /// Once this has failed it keeps failing, so a script gains nothing by catching the error.
+    /// Checks the script against its limits. Once this has failed it keeps failing, so a script gains nothing by catching the
+    /// error.
     pub fn check(&self) -> mlua::Result<()> {
         let checks = self.checks.load(Relaxed).wrapping_add(1);
         self.checks.store(checks, Relaxed);
@@ -162,7 +163,7 @@ impl Watchdog {
         if lua.used_memory() > at_start + bytes_max { Err(self.exceed(ScriptLimit::Memory)) } else { Ok(()) }
     }
 
-    /// For a function that builds a text outside the interpreter's memory.
+    /// Checks the size of a text that a function builds outside the interpreter's memory.
     pub fn check_buffer(&self, bytes: usize) -> mlua::Result<()> {
         if bytes > self.bytes_max.load(Relaxed) {
             Err(self.exceed(ScriptLimit::Memory))

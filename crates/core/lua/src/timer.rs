@@ -21,12 +21,13 @@ pub struct Timer {
 }
 
 impl Timer {
-    /// Each script of a transaction has the initial limit for itself, as far as the cap allows.
+    /// Sets the deadline of the next script. Each script of a transaction has the initial limit for itself, as far as the cap
+    /// allows.
     pub(crate) fn begin_script(&mut self, used: Duration, initial: Duration, cap: Duration) {
         *self = Self { initial, cap, deadline: (used + initial).min(cap), used, earned: self.earned };
     }
 
-    /// All three times count from the beginning of the command.
+    /// Whether the script has run out of time. All three times count from the beginning of the command.
     pub(crate) fn is_over(&mut self, used: Duration, elapsed: Duration, earned: Duration) -> bool {
         let new = earned.saturating_sub(self.earned);
         self.deadline = (self.deadline + new).min(used + self.initial).min(self.cap);

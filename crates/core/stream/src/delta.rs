@@ -58,14 +58,14 @@ enum OldKeys {
 }
 
 impl Delta {
-    /// For a copy that equals `old`.
+    /// Begins the delta for a copy that equals `old`.
     pub fn since(old: &Machine, new: &Machine, selection: Selection) -> Self {
         let keys = new.keyspace.keys_changed_since(&old.keyspace).into();
         let old = OldKeys::Keys(Box::new(old.keyspace.clone()));
         Self { keys, defers_arrivals: true, ..Self::of(old, new, selection) }
     }
 
-    /// For a copy that has the listed keys in this range, and no others.
+    /// Begins the delta for a copy that has the listed keys in this range, and no others.
     pub fn compared(listed: Vec<KeySummary>, range: KeyRange, new: &Machine, selection: Selection) -> Self {
         let listed: BTreeMap<_, _> =
             listed.into_iter().map(|summary| (summary.key.clone(), summary)).collect();
@@ -95,12 +95,12 @@ impl Delta {
         Self { defers_arrivals, ..self }
     }
 
-    /// For tests, whose keys are too small to need several steps.
+    /// Sets the size of a page, for tests, whose keys are too small to need several steps.
     pub fn with_page_bytes(self, page_bytes: usize) -> Self {
         Self { page_bytes, ..self }
     }
 
-    /// Also returns whether the page is the last.
+    /// Returns the next page, and whether it is the last.
     ///
     /// # Errors
     /// Some entries cannot be read.
@@ -214,7 +214,7 @@ pub fn list(
     Ok(page)
 }
 
-/// About so many keys. If more follow, also the position up to which these are all.
+/// Returns about so many keys. If more follow, also returns the position up to which these are all.
 fn keys_between(
     keyspace: &Keyspace,
     first: KeyPosition,

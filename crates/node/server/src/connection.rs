@@ -147,7 +147,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// `input` holds the bytes that were already read from the client.
+    /// Creates a connection. `input` holds the bytes that were already read from the client.
     pub fn new(node: Arc<Node>, client: ClientRegistration, stream: ClientStream, input: BytesMut) -> Self {
         let state = connection::new_state(&node.access);
         let needed = if state.may_run_commands() { Authentication::Done } else { Authentication::Required };
@@ -215,7 +215,7 @@ impl Connection {
         }
     }
 
-    /// EXEC parses, plans and encodes all commands in one go, and later writes all replies.
+    /// Whether a long transaction is queued. EXEC parses, plans and encodes all commands in one go, and later writes all replies.
     fn has_long_transaction(&self) -> bool {
         self.state
             .transaction
@@ -646,7 +646,7 @@ impl Connection {
         self.in_flight.push_front(Box::pin(publishing.map(|_| answered)));
     }
 
-    /// Later runs stay behind it, so runs are planned again one at a time, in order.
+    /// Plans a refused run again. Later runs stay behind it, so runs are planned again one at a time, in order.
     fn replan(&mut self, mut run: FinishedRun) {
         let node = Arc::clone(&self.node);
         let client = Arc::clone(&self.client);

@@ -302,12 +302,12 @@ impl RaftNode {
         self.directory.history.set_memory_max(bytes);
     }
 
-    /// `room` is how much may be written before the node refuses writes.
+    /// Records how short the disk is. `room` is how much may be written before the node refuses writes.
     pub fn set_disk_pressure(&self, pressure: DiskPressure, room: u64) {
         self.directory.history.set_disk_pressure(pressure, room);
     }
 
-    /// Those of the snapshots and backups that are being written.
+    /// The images of the snapshots and backups that are being written.
     pub fn images(&self) -> &Images {
         &self.directory.history.images
     }
@@ -327,7 +327,7 @@ impl RaftNode {
         self.view.exchange.received_bytes.load(Ordering::Relaxed)
     }
 
-    /// If the file system does not answer at once, its part is that of an earlier call.
+    /// Measures the use of the disk. If the file system does not answer at once, its part is that of an earlier call.
     pub fn disk_usage(&self) -> BoxFuture<'_, DiskUsage> {
         Box::pin(disk_space::usage(&self.directory, &self.hosted))
     }
@@ -517,7 +517,7 @@ impl RaftNode {
         self.directory.log.as_ref().map_or(0, |log| log.counters().syncs)
     }
 
-    /// While this is set, the leaders on this node wait a moment for fuller batches.
+    /// Records whether the node is short of CPU time. While this is set, the leaders on this node wait a moment for fuller batches.
     pub fn set_cpu_starved(&self, is_cpu_starved: bool) {
         self.load.is_cpu_starved.store(is_cpu_starved, Ordering::Relaxed);
     }

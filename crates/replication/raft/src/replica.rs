@@ -290,7 +290,7 @@ impl Replica {
             .is_some_and(|(since, kill_switch)| since.elapsed() >= KILLABLE_AFTER && kill_switch.kill())
     }
 
-    /// So many commands are about to be submitted, and should share a log entry with the parts that wait.
+    /// Announces that so many commands are about to be submitted, and should share a log entry with the parts that wait.
     pub fn announce_commands(&self, commands: usize) {
         self.proposals.announce(commands);
     }
@@ -372,7 +372,7 @@ impl Replica {
         }
     }
 
-    /// Must be called every [`crate::replica::membership::lag_tracker::LAG_SAMPLE_INTERVAL`].
+    /// Records where the log ends. Must be called every [`crate::replica::membership::lag_tracker::LAG_SAMPLE_INTERVAL`].
     pub(crate) fn sample_log_end(&self) {
         self.cell.checkpoints.release_unwanted();
         if self.is_leader() {
@@ -487,7 +487,7 @@ impl Replica {
         self.read_barrier().await
     }
 
-    /// If true, no later log entry was committed before the call.
+    /// Whether the machine has applied nothing since. If true, no later log entry was committed before the call.
     ///
     /// # Errors
     /// This replica does not lead.
@@ -555,7 +555,7 @@ impl Replica {
         if self.leadership.borrow().is_local_leader { self.reads.missing_votes(votes) } else { Vec::new() }
     }
 
-    /// `None` if the replica would not accept a heartbeat from that leader either.
+    /// Returns the vote that is saved in the log. `None` if the replica would not accept a heartbeat from that leader either.
     pub fn saved_vote(&self) -> Option<FollowerVote> {
         let voted = self.log.shard(self.shard).vote().ok()??.leader;
         // Checked after the log was read, which may belong to a successor by now.
@@ -649,7 +649,7 @@ impl Replica {
         }
     }
 
-    /// Also returns until when one of the others counts as following.
+    /// Counts the voters that have stored this index, and returns until when one of the others counts as following.
     fn followers_with(&self, index: u64, up: &BTreeSet<NodeId>) -> (u64, Option<Instant>) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -812,8 +812,8 @@ impl Replica {
 }
 
 impl Replica {
-    /// Must be called before a stream of entries or a snapshot reaches the engine. Leaders of earlier releases send an empty
-    /// history. Returns the index after this log's last entry.
+    /// Compares a leader's history with this replica's. Must be called before a stream of entries or a snapshot reaches the engine.
+    /// Leaders of earlier releases send an empty history. Returns the index after this log's last entry.
     ///
     /// # Errors
     /// The replica has diverged from this leader.
@@ -863,6 +863,8 @@ impl Replica {
             .map_or(Ok(()), |entry| Err(self.diverge(leader, entry.log_id.index)))
     }
 
+    /// Checks that the replica may follow this leader.
+    ///
     /// # Errors
     /// The replica has diverged from this leader, which must not count it.
     pub(crate) fn check_leader(&self, leader: LeaderId) -> Result<(), Status> {
@@ -872,8 +874,9 @@ impl Replica {
         }
     }
 
-    /// A divergence ends when the replica accepts a later leader. If that one has the other history too, it is found again.
-    /// A failed campaign does not end it, because the leader stays and has to rebuild the replica.
+    /// Returns how the replica has diverged, if it has. A divergence ends when the replica accepts a later leader. If that one has
+    /// the other history too, it is found again. A failed campaign does not end it, because the leader stays and has to rebuild the
+    /// replica.
     pub(crate) fn divergence(&self) -> Option<Divergence> {
         let divergence = self.divergence.lock().clone()?;
         let vote = self.log.shard(self.shard).vote().ok()?;
@@ -986,7 +989,7 @@ impl Replica {
         if can_remove(&members, requester, &responsive) { Ok(()) } else { Err(refused) }
     }
 
-    /// Must be called periodically. Records when the current membership change began.
+    /// Records when the current membership change began. Must be called periodically.
     pub(crate) fn note_members(&self) {
         let is_changing = self.members().0.voters.len() > 1;
         let mut since = self.changing_since.lock();
@@ -1081,8 +1084,8 @@ impl Replica {
         }
     }
 
-    /// Once this change has begun, the shard needs a majority of the new voters for everything, even to undo it. A replica that
-    /// has caught up may have lost its disk since. So a majority of them must answer first.
+    /// Replaces all voters. Once this change has begun, the shard needs a majority of the new voters for everything, even to undo
+    /// it. A replica that has caught up may have lost its disk since. So a majority of them must answer first.
     async fn replace_voters(
         &self,
         wanted: BTreeSet<ReplicaId>,

@@ -109,7 +109,7 @@ impl Counters {
         self.expired_keys.add(tally.expired);
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the counters, for CONFIG RESETSTAT.
     pub fn reset(&self) {
         [&self.key_hits, &self.key_misses, &self.expired_keys].into_iter().for_each(InfoCounter::reset);
         self.refused_scripts.forget_recent();

@@ -166,7 +166,8 @@ impl<'a> Fetcher<'a> {
         Err("entries are damaged, and no other replica has sent them".to_owned())
     }
 
-    /// Must be called before a provisional stream is committed. Blobs that no peer sends count as damage from then on.
+    /// Fetches the blobs of a provisional stream that were not linked. Must be called before a provisional stream is committed.
+    /// Blobs that no peer sends count as damage from then on.
     ///
     /// # Errors
     /// The replica is still starting, and would have to wait for its peers.

@@ -248,7 +248,7 @@ impl ReplicaHistory {
         self.context.node.count_fresh(self.fresh_bytes.swap(0, Ordering::Relaxed), 0);
     }
 
-    /// Must be called after every change of the machine, under its lock.
+    /// Records the machine's use of memory and blobs. Must be called after every change of the machine, under its lock.
     pub fn observe(&self, machine: &dyn StateMachine) {
         debug_assert!(self.cell.machine.is_locked());
         let footprint = machine.footprint();
@@ -307,7 +307,8 @@ impl ReplicaHistory {
         &self.context.node
     }
 
-    /// For an image that is released without the help of later log entries, because those may wait for it.
+    /// Registers an image of the machine. For an image that is released without the help of later log entries, because those may
+    /// wait for it.
     pub fn hold_image(&self) -> [HeldImage; 2] {
         [self.images.hold(), self.context.node.images.hold()]
     }
@@ -322,7 +323,7 @@ impl ReplicaHistory {
         let _ = offload(move || drop(keys)).await;
     }
 
-    /// Must be called for all that arrives of a snapshot and of its history.
+    /// Limits the rate at which bytes are received. Must be called for all that arrives of a snapshot and of its history.
     pub async fn throttle(&self, bytes: usize) {
         if (self.context.is_moving_here)(self.shard) {
             sleep_until(self.context.move_throttle.admit(bytes, Instant::now())).await;
@@ -404,12 +405,14 @@ impl ReplicaHistory {
         Ok(Box::pin(offload(move || history.write_copies_blocking(index, &copies))).await?)
     }
 
-    /// Call it once a snapshot up to `covered` is durable, and before a collection for it can report an erasure.
+    /// Removes the copies of blobs that were kept for a replay. Call it once a snapshot up to `covered` is durable, and before a
+    /// collection for it can report an erasure.
     pub async fn remove_copies(&self, covered: u64) {
         self.change_files(move |files| Ok(files.remove_replay_copies(covered)?)).await;
     }
 
-    /// A failure stops nothing, because the originals are there. Trimming must work on a full disk.
+    /// Writes the copies of blobs that a replay would need. A failure stops nothing, because the originals are there. Trimming must
+    /// work on a full disk.
     pub(crate) fn write_copies_blocking(&self, index: u64, copies: &Copies) {
         if copies.blobs.is_empty() {
             return;
@@ -452,7 +455,8 @@ impl ReplicaHistory {
         state.erasures.requested
     }
 
-    /// `None` until it has ended, and false if the disk had no room to rewrite the files that shards share.
+    /// Returns whether an erasure has succeeded. `None` until it has ended, and false if the disk had no room to rewrite the files
+    /// that shards share.
     pub fn is_erased(&self, erasure: u64) -> Option<bool> {
         let Erasures { ended, refused, .. } = self.state.lock().erasures;
         (ended >= erasure).then_some(refused != Some(ended))
@@ -463,7 +467,7 @@ impl ReplicaHistory {
         (requested > ended).then_some(requested)
     }
 
-    /// `None` if it failed, which has been dealt with.
+    /// Runs a change of the history files. `None` if it failed, which has been dealt with.
     pub(crate) async fn change_files<T: Send + 'static>(
         &self,
         change: impl FnOnce(&Arc<ShardHistory>) -> Result<T, StoreError> + Send + 'static,
@@ -553,7 +557,8 @@ impl ReplicaHistory {
         if is_written { Ok(()) } else { self.write_out_now().await }
     }
 
-    /// `finish` gets the fork before the machine is changed. If it still shared streams with the fork, they would be copied.
+    /// Writes out the fresh blobs of a fork, and releases them from the machine. `finish` gets the fork before the machine is
+    /// changed. If it still shared streams with the fork, they would be copied.
     async fn write_and_release<T: Send + 'static>(
         &self,
         fork: Box<dyn StateMachine>,
@@ -704,14 +709,15 @@ impl ReplicaHistory {
         }
     }
 
-    /// From now on, no collection begins with roots from before this Attach, and one that runs ends early.
+    /// Announces the blobs of an Attach. From now on, no collection begins with roots from before this Attach, and one that runs
+    /// ends early.
     pub(crate) fn expect_blobs_of(&self, attach: u64) {
         let mut state = self.state.lock();
         state.files_attach = state.files_attach.max(attach);
     }
 
-    /// Must be called before a state with this last Attach relies on a blob that it finds in a file. A slot that returns to
-    /// the shard needs blobs again that a running collection may have found dead.
+    /// Waits until no collection from before an Attach runs. Must be called before a state with this last Attach relies on a blob
+    /// that it finds in a file. A slot that returns to the shard needs blobs again that a running collection may have found dead.
     pub(crate) async fn outlast_collection(&self, attach: u64) {
         self.expect_blobs_of(attach);
         if self.snapshot().attach.id < attach {
@@ -719,7 +725,7 @@ impl ReplicaHistory {
         }
     }
 
-    /// Must be called last before a snapshot is published.
+    /// Links the files that are borrowed from another shard. Must be called last before a snapshot is published.
     pub(crate) async fn link_borrowed(&self) -> io::Result<()> {
         if !self.files.has_borrowed_files() {
             return Ok(());
@@ -783,7 +789,7 @@ impl ReplicaHistory {
         self.link_borrowed().await.map_err(|error| self.fail_unless_disk_full(&error)).ok()
     }
 
-    /// `None` if the replica stops first.
+    /// Waits until the machine meets a condition. `None` if the replica stops first.
     async fn await_machine(&self, is_met: impl Fn(&dyn StateMachine) -> bool) -> Option<()> {
         let mut applied = self.cell.applied_next();
         while !self.cell.read(|machine| is_met(machine)) {

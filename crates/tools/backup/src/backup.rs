@@ -28,6 +28,8 @@ use crate::writer::{BackupSource, Writer};
 /// The most files in a chain. A restore has all of them open.
 pub(crate) const CHAIN_FILES_MAX: usize = 750;
 
+/// Runs `rivermark backup`.
+///
 /// # Errors
 /// No backup was written, or the one to verify is not intact.
 pub fn backup<'a>(
@@ -129,7 +131,7 @@ fn back_up_directories(path: &Path, arguments: &BackupArguments) -> anyhow::Resu
     finish(&mut writer, &source, started)
 }
 
-/// Links are followed, because a part of a data directory may be on another disk.
+/// Adds up the sizes of the files under a path. Links are followed, because a part of a data directory may be on another disk.
 fn bytes_in(path: &Path) -> u64 {
     match path.read_dir() {
         Ok(entries) => entries.flatten().map(|entry| bytes_in(&entry.path())).sum(),

@@ -274,7 +274,8 @@ impl OutboxCommand {
             /// The shard that applies this command.
             pub fn shard(&self) -> ShardId;
             fn version(&self) -> u32;
-            /// A message is never refused once it is posted, because its sender has already committed to it.
+            /// Whether it is refused while memory is short. A message is never refused once it is posted, because its sender has
+            /// already committed to it.
             fn needs_memory(&self) -> bool;
             fn fence(&self) -> Fence;
         }
@@ -369,7 +370,7 @@ fn slice_claim(claim: &XAutoClaim) -> Slicing<'_> {
     if claim.count > SLICE_ENTRIES { Slicing::Claim(claim) } else { Whole }
 }
 
-/// A stream that is named twice makes the reads depend on each other.
+/// Decides how a read can be sliced. A stream that is named twice makes the reads depend on each other.
 fn slice_read(read: &XReadGroup) -> Slicing<'_> {
     let keys = || read.streams.iter().map(|(key, _)| key).collect::<BTreeSet<_>>();
     let is_large = [read.count, read.budget.entries].into_iter().flatten().all(|count| count > SLICE_ENTRIES);

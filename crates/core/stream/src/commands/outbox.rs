@@ -25,7 +25,7 @@ table! {
     columns {
         pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> BlobResult<Outcome>;
         pub(super) fn steps(view: &View<'_>, command: &OutboxCommand) -> u64;
-        /// Without the parts that it delivers, which must be decoded first.
+        /// Lists what a command accesses, without the parts that it delivers, which must be decoded first.
         pub(super) fn access<'a>(view: &View<'_>, accesses: &mut Accesses<'a>, command: &'a OutboxCommand) -> ();
     }
     match command {
@@ -67,8 +67,8 @@ table! {
     }
 }
 
-/// Any delivery may unblock all messages queued in the inbox. Only a short queue is examined; otherwise its size is the
-/// estimate.
+/// Estimates the cost of a delivery. Any delivery may unblock all messages queued in the inbox. Only a short queue is examined;
+/// otherwise its size is the estimate.
 fn delivery_steps(view: &View<'_>, part: Option<&Bytes>) -> u64 {
     let inbox = &view.cross_shard.inbox;
     let of_part = |part: &Bytes| Transaction::unpack(part).map_or(0, |part| transaction::steps(view, &part));

@@ -101,7 +101,7 @@ impl Tiered for Machine {
         }
     }
 
-    /// Without history, the ids mean nothing to the host.
+    /// Returns the highest blob id. Without history, the ids mean nothing to the host.
     fn last_blob(&self) -> BlobId {
         if self.version.has_history() { self.last_blob } else { BlobId::default() }
     }

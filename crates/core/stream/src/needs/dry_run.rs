@@ -59,7 +59,7 @@ pub(crate) fn dry_run(
     }))
 }
 
-/// Only the applier can get a slot image.
+/// Tries a batch, unless it has an Attach. Only the applier can get a slot image.
 fn try_unless_attach(machine: &mut Machine, batch: &Batch, blobs: &dyn Blobs) -> BlobResult<()> {
     let decoded = DecodedBatch::new(batch);
     if machine.missing_for(decoded.with_migration()).is_none() {
@@ -69,7 +69,8 @@ fn try_unless_attach(machine: &mut Machine, batch: &Batch, blobs: &dyn Blobs) ->
 }
 
 impl DryRun<'_> {
-    /// The record has no stamp of its own, so that no further timer is due in it.
+    /// Returns the batch that records the damage found so far. The record has no stamp of its own, so that no further timer is due
+    /// in it.
     fn record(&self) -> Option<Batch> {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         for record in self.records.values() {
@@ -78,7 +79,7 @@ impl DryRun<'_> {
         (part.count() > 0).then(|| Batch { stamp: Stamp::default(), parts: vec![part.finish()] })
     }
 
-    /// `None` if it succeeds.
+    /// Tries the batch, and returns which blob is missing where. `None` if it succeeds.
     fn attempt(&self) -> Option<(MissingBlob, Position)> {
         let mut machine = self.initial.clone();
         let parts = self.parts.iter().flatten().cloned().collect();
@@ -113,7 +114,8 @@ impl DryRun<'_> {
         Ok(true)
     }
 
-    /// Scripts have seen the effects of the commands before them, so they must run again once one of those is taken out.
+    /// Postpones the scripts behind a command. Scripts have seen the effects of the commands before them, so they must run again
+    /// once one of those is taken out.
     fn defer_scripts_behind(&mut self, first_part: usize, at: usize) {
         for (number, part) in self.parts.iter_mut().enumerate().skip(first_part) {
             let Some(part) = part else { continue };
@@ -138,7 +140,7 @@ impl DryRun<'_> {
         None
     }
 
-    /// All streams are searched only if the command's own do not have the blob.
+    /// Finds the entries that a blob holds. All streams are searched only if the command's own do not have the blob.
     fn locate(
         &self,
         blob: BlobRef,

@@ -163,13 +163,13 @@ impl Outbox {
         number
     }
 
-    /// Later messages get at least this number.
+    /// Makes later messages get at least this number.
     pub fn skip_to(&mut self, shard_pair: ShardPair, number: u64) {
         let queue = self.queues.entry(shard_pair).or_default();
         queue.next = queue.next.max(number);
     }
 
-    /// False if the number was never issued, or is in use.
+    /// Puts a message under its id. False if the number was never issued, or is in use.
     pub fn insert(&mut self, id: MessageId, message: OutboxMessage) -> bool {
         let Some(queue) = self.queues.get_mut(&id.shard_pair).filter(|queue| id.number < queue.next) else {
             return false;
@@ -233,7 +233,7 @@ impl Outbox {
         })
     }
 
-    /// The sizes of the streams must not change.
+    /// Returns the leaving streams. The sizes of the streams must not change.
     pub fn streams_mut(&mut self) -> impl Iterator<Item = &mut Arc<LeavingStream>> {
         self.queues.values_mut().flat_map(|queue| queue.messages.values_mut()).filter_map(|message| {
             match message {

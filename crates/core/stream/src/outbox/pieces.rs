@@ -38,6 +38,8 @@ impl StreamPieces {
         Self { leaving, chunker: Chunker::default(), phase: Phase::Head }
     }
 
+    /// Returns the next piece, or `None` after the last.
+    ///
     /// # Errors
     /// A blob is missing. The call may be repeated.
     pub fn next(&mut self, blobs: &dyn Blobs) -> BlobResult<Option<Bytes>> {

@@ -33,7 +33,7 @@ impl StandbyCopy {
         copy
     }
 
-    /// Nothing may show before the swap, and what is staged must outlast a restart.
+    /// Brings the copy to the state of `source`. Nothing may show before the swap, and what is staged must outlast a restart.
     pub fn follow(&mut self, source: &Machine, now: u64) {
         self.point += 1;
         let point = self.point;

@@ -109,7 +109,7 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    /// `has_input` is true if bytes were already read from the client.
+    /// Creates an empty pipeline. `has_input` is true if bytes were already read from the client.
     pub fn new(has_input: bool) -> Self {
         Self {
             collected: 0,

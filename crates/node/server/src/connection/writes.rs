@@ -47,7 +47,7 @@ enum Phase {
 }
 
 impl Writes {
-    /// For a run whose first write has this scope.
+    /// Begins the writes of a run whose first write has this scope.
     pub fn new(origin: Origin, scope: OrderScope) -> Self {
         Self { origin, scope, parts: Vec::new() }
     }
@@ -161,7 +161,8 @@ impl Writes {
         }
     }
 
-    /// Submitted commands are in flight whether or not they are polled, so they can be awaited sequentially.
+    /// Awaits the outcomes of the submitted commands. Submitted commands are in flight whether or not they are polled, so they can
+    /// be awaited sequentially.
     async fn collect(&mut self, batches: &mut [ShardOutcomes]) {
         for (part, batch) in self.parts.iter_mut().zip(batches) {
             if let Some(submitted) = &mut part.submitted {

@@ -84,7 +84,7 @@ pub fn execute_immediately(
     Ok(frame)
 }
 
-/// CLIENT REPLY is only answered when it turns replies on, whatever was set before.
+/// Whether a command gets no reply. CLIENT REPLY is only answered when it turns replies on, whatever was set before.
 pub fn is_muted(muted_before: bool, state: &ConnectionState, spec: Option<&CommandSpec>) -> bool {
     match spec {
         Some(spec) if spec.name == "client|reply" => state.replies != Replies::On,

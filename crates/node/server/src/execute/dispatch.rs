@@ -140,7 +140,7 @@ fn count_rejected(
     }
 }
 
-/// Commands that a transaction queued are shown when it runs, before its EXEC.
+/// Shows a command to the clients that run MONITOR. Commands that a transaction queued are shown when it runs, before its EXEC.
 fn feed_monitors(
     telemetry: &Telemetry,
     state: &ConnectionState,
@@ -211,7 +211,8 @@ fn admit<'a>(
     Ok(authorised)
 }
 
-/// Some requests store nothing although their command may: a SET that extends a lock, LMOVE, or BITFIELD with only GET.
+/// Whether a request is refused while memory is short. Some requests store nothing although their command may: a SET that extends a
+/// lock, LMOVE, or BITFIELD with only GET.
 fn needs_memory(authorised: Authorised<'_>) -> bool {
     let Ok(prepared) = authorised.prepare(|| 0) else { return true };
     match prepared.parsed.into_step() {
@@ -394,7 +395,8 @@ fn execute_connection_command(
     Ok(Next::Reply(frame))
 }
 
-/// With `cluster-redirects`, clients are sent to the leader instead of being served through this node.
+/// Returns the redirection for a request, if it gets one. With `cluster-redirects`, clients are sent to the leader instead of being
+/// served through this node.
 fn redirect(
     node: &Node,
     topology: &Topology,

@@ -67,10 +67,10 @@ pub trait EffectSink: Send + Sync + 'static {
     /// Receives the messages of one batch on every replica, with their numbers.
     fn published(&self, _shard: ShardId, _messages: &[(u64, Publish)], _leads: bool) {}
 
-    /// Every replica has applied the first entry of a term, behind so many messages.
+    /// Reports that the first entry of a term was applied, behind so many messages. Every replica reports it.
     fn term_began(&self, _shard: ShardId, _term: Term, _published: u64) {}
 
-    /// Without a runner, no batch with a script is ever applied.
+    /// Returns what runs scripts. Without a runner, no batch with a script is ever applied.
     fn script_runner(&self) -> Option<Arc<dyn ScriptRunner>> {
         None
     }

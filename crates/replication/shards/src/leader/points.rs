@@ -167,7 +167,7 @@ impl State {
         Ok(Arc::clone(&held.image))
     }
 
-    /// Also returns the point that the task reads.
+    /// Returns the work for a task, and the point that it reads.
     fn work(
         &mut self,
         replica: &Arc<Replica>,

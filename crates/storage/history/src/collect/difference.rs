@@ -9,7 +9,7 @@ pub(super) struct Difference {
     pub current: Roots,
 }
 
-/// Provisional roots count like the others.
+/// Sorts the roots. Provisional roots count like the others.
 pub(super) fn sorted(mut roots: Roots) -> Roots {
     for provisional in std::mem::take(&mut roots.provisional) {
         roots.tails.extend(provisional.tails);
@@ -23,7 +23,7 @@ pub(super) fn sorted(mut roots: Roots) -> Roots {
 }
 
 impl Difference {
-    /// Both must be [`sorted`].
+    /// Compares two sets of roots. Both must be [`sorted`].
     pub fn between(previous: &Roots, roots: &Roots) -> Self {
         let removed = apart(previous, roots, |_, _| false);
         let tails = removed.tails.iter().map(|tail| (tail.id, tail.id));

@@ -498,7 +498,8 @@ impl<'a, S: Source> Archiver<'a, S> {
         }
     }
 
-    /// After a failure it goes on from a later point, so that a large cluster gets its base even if leaders change meanwhile.
+    /// Writes the full copy of a chain. After a failure it goes on from a later point, so that a large cluster gets its base even
+    /// if leaders change meanwhile.
     async fn write_full_copy(&self, sequence: Sequence) -> Parent {
         let mut writer = FullCopyWriter::new(&self.output, sequence);
         let mut failures = 0;

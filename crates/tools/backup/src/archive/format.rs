@@ -53,7 +53,7 @@ pub(super) struct Name {
 }
 
 impl Name {
-    /// `None` for a file that does not belong to an archive.
+    /// Parses the name of a file. `None` for a file that does not belong to an archive.
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split_once('.')?.0.split('-');
         let sequence = Sequence { chain: fields.next()?.parse().ok()?, number: fields.next()?.parse().ok()? };
@@ -187,7 +187,7 @@ impl Header {
         Ok(PREAMBLE_BYTES + length.get_u32_le() as usize + CHECKSUM_BYTES)
     }
 
-    /// Also returns the bytes behind the header.
+    /// Decodes the header of a file, and also returns the bytes behind it.
     pub fn decode_from(file: &Bytes) -> Result<(Self, Bytes), Defect> {
         let length = Self::length_in(file)?;
         let (checked, mut checksum) =
@@ -220,7 +220,7 @@ impl Header {
             .chain([(self.sequence.file(), self.body)])
     }
 
-    /// Without the header.
+    /// The size of the point's data, without the header.
     pub fn bytes(&self) -> u64 {
         self.all_parts().map(|part| part.bytes).sum::<u64>() + self.body.bytes
     }

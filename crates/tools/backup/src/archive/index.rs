@@ -26,7 +26,8 @@ impl Index {
         Ok(Self(files.filter_map(|(name, bytes)| Some((Name::parse(&name)?, bytes))).collect()))
     }
 
-    /// A listing that runs beside an archiver may have a file, and lack an earlier one. The next listing has all files up to it.
+    /// Lists the files of an archive. A listing that runs beside an archiver may have a file, and lack an earlier one. The next
+    /// listing has all files up to it.
     pub fn list_without_holes(store: &dyn Store) -> anyhow::Result<Self> {
         let last = Self::list(store)?.points().next_back();
         let mut index = Self::list(store)?;
@@ -50,7 +51,7 @@ impl Index {
         earlier.rfind(|(name, _)| name.part.is_none()).map(|(name, _)| name.sequence.chain)
     }
 
-    /// Also checks that all files of each point exist, and have the right sizes.
+    /// Reads the headers of these points, and checks that all their files exist and have the right sizes.
     pub fn headers(
         &self,
         store: &dyn Store,

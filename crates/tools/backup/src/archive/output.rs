@@ -42,7 +42,8 @@ impl Output {
         offload(move || work(&*store)).await?
     }
 
-    /// A failed attempt may have created the file, or may yet do so. So only the same contents are tried again.
+    /// Creates a file, and retries after a failure. A failed attempt may have created the file, or may yet do so. So only the same
+    /// contents are tried again.
     pub async fn create(&self, name: Name, contents: Bytes) -> Result<(), Conflict> {
         loop {
             let contents = contents.clone();

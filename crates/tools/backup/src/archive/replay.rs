@@ -80,7 +80,7 @@ impl Place<'_> {
 }
 
 impl Edits {
-    /// `chain` has the points from a base up to the wanted one.
+    /// Reads the keys of a point. `chain` has the points from a base up to the wanted one.
     pub fn read(
         store: &dyn Store,
         chain: &[&Header],

@@ -31,7 +31,8 @@ pub(super) fn needs_new_base(chain: ChainSize, bytes_min: u64) -> bool {
         || (chain.has_edits && chain.age_ms >= DAY_MS)
 }
 
-/// `bases` has the times of the bases that are intact. A chain expires only if a later one has such a base, so the last never does.
+/// Returns the files that may be deleted. `bases` has the times of the bases that are intact. A chain expires only if a later one
+/// has such a base, so the last never does.
 ///
 /// The files must be deleted in this order. What remains of a chain is then always its beginning.
 pub(super) fn expired_files(

@@ -26,7 +26,7 @@ const READ_ATTEMPTS: usize = 3;
 
 /// Each call may be repeated after an error.
 pub(super) trait Source {
-    /// As points have it.
+    /// The cluster's id, as points have it.
     fn cluster_id(&self) -> Bytes;
 
     /// The latest that a point has come with.

@@ -108,7 +108,7 @@ fn shortest_wait_ms(group: &GroupEvidence<'_>, entry: &EntryCalls<'_>, first: &C
     steps[step..].iter().copied().min().unwrap_or_default()
 }
 
-/// A heartbeat must succeed while the lease runs.
+/// Finds the heartbeats that were wrongly refused. A heartbeat must succeed while the lease runs.
 fn refused_heartbeats(group: &GroupEvidence<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for call in &group.calls {

@@ -54,7 +54,7 @@ fn is_limited(group: &GroupEvidence<'_>) -> bool {
         || group.calls.iter().any(|call| matches!(call.request, Request::Pause { .. }))
 }
 
-/// New entries come by id. With MAXPENDING 1 and BACKOFF 0, all entries do.
+/// Checks the order of deliveries. New entries come by id. With MAXPENDING 1 and BACKOFF 0, all entries do.
 fn by_id(group: &GroupEvidence<'_>, reads: &[&Call]) -> Vec<Violation> {
     let policy = group.policy;
     let is_strict = policy.max_pending == 1
@@ -85,7 +85,7 @@ fn by_id(group: &GroupEvidence<'_>, reads: &[&Call]) -> Vec<Violation> {
     found
 }
 
-/// By the entry and the number of the read.
+/// Returns the released entries that were read again, by the entry and the number of the read.
 fn released<'a>(group: &GroupEvidence<'a>) -> BTreeMap<(EntryId, usize), Released<'a>> {
     let clock = &group.stream.clock;
     let mut found = BTreeMap::new();

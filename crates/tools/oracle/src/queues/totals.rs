@@ -43,7 +43,8 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
     found
 }
 
-/// Each number is exact unless replies were lost, or a cancellation may have come too late.
+/// Describes what is wrong with a group's account, if anything. Each number is exact unless replies were lost, or a cancellation
+/// may have come too late.
 fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<String> {
     let account = last.account?;
     let stream = group.stream;
@@ -82,7 +83,7 @@ fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Op
     })
 }
 
-/// The counts are exact unless replies were lost.
+/// Describes what is wrong with a group's counts, if anything. The counts are exact unless replies were lost.
 fn miscount(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<String> {
     let FinalGroup { lost, missed, dead_lettered, .. } = *last;
     let stream = group.stream;

@@ -58,13 +58,13 @@ pub(super) fn merge(
     Ok(())
 }
 
-/// For a group that has the saved counts.
+/// Corrects the counts of a group that has the saved ones.
 fn recount(live: &mut Stream, name: &GroupName, source: &Source<'_>, blobs: &dyn Blobs) -> BlobResult<()> {
     live.last_id = live.last_id.max(source.stream.last_id);
     live.recount_after_merge(name, &source.progress, blobs)
 }
 
-/// `None` if the live group stays as it is.
+/// Returns the group that results from the saved one and the live one. `None` if the live group stays as it is.
 fn restore(
     live: &mut Stream,
     name: &GroupName,

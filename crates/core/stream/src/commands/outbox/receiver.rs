@@ -50,7 +50,7 @@ pub(super) fn deliver(
     Ok(Outcome::Waiting { progress: 0 })
 }
 
-/// The sender is done with all earlier moves, so whatever is left of them here belongs to lost log entries.
+/// Handles a barrier. The sender is done with all earlier moves, so whatever is left of them here belongs to lost log entries.
 fn take_barrier(change: &mut Change<'_>, barrier: MessageId, is_answer: bool) -> BlobResult<Outcome> {
     let state = &*change.cross_shard;
     let ShardPair { from, to } = barrier.shard_pair;
@@ -112,8 +112,8 @@ fn duplicate_outcome(
     }
 }
 
-/// Only the router needs the outcome of a part. If the outbox relay delivered the part, the outcome is kept for the
-/// router.
+/// Returns the outcome of a part, or keeps it. Only the router needs the outcome of a part. If the outbox relay delivered the part,
+/// the outcome is kept for the router.
 fn return_or_keep(
     change: &mut Change<'_>,
     message_id: MessageId,
@@ -195,7 +195,8 @@ fn apply_all_queued(change: &mut Change<'_>) -> BlobResult<()> {
         .try_for_each(|shard_pair| apply_queued(change, shard_pair))
 }
 
-/// An empty piece says that the sender cannot read the stream. The move is then refused, unless the stream has arrived.
+/// Adds a piece to an arriving stream. An empty piece says that the sender cannot read the stream. The move is then refused, unless
+/// the stream has arrived.
 pub(super) fn receive_piece(
     change: &mut Change<'_>,
     message_id: MessageId,

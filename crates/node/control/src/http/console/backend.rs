@@ -24,7 +24,7 @@ pub struct Consoles {
     pub external: Arc<Console>,
 }
 
-/// `None` if the console is turned off.
+/// Sets up the console. `None` if the console is turned off.
 pub fn open(node: &Arc<Node>, secret: Option<&ClusterSecret>) -> Option<Consoles> {
     let config = &node.config;
     let policy = Policy {

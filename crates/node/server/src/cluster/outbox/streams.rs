@@ -43,7 +43,7 @@ pub(super) struct Transfer<'a> {
     pub message_id: MessageId,
 }
 
-/// `None` unless this node leads the shard that sends the message.
+/// Returns the replica that sends the message, if it leads on this node.
 pub(super) fn sender(shards: &Shards, message_id: MessageId) -> Option<Arc<Replica>> {
     shards.host.led_replicas().into_iter().find(|replica| replica.shard() == message_id.shard_pair.from)
 }
@@ -88,7 +88,7 @@ impl Transfer<'_> {
             && stays()
     }
 
-    /// `Nil` if the stream has to be copied.
+    /// Moves a stream together with its files. `Nil` if the stream has to be copied.
     async fn share(self, stream: &LeavingStream) -> Result<Outcome, Unavailable> {
         let Self { shards, message_id, .. } = self;
         let is_shared = self.may_share(stream.kind(), stream.entry_bytes())
@@ -181,7 +181,8 @@ impl Transfer<'_> {
         Err(Unavailable::OutcomeUnknown)
     }
 
-    /// The entries are expected to compress as well as those on this node.
+    /// Returns the rejection if a copy would not fit on the receiver's disks. The entries are expected to compress as well as those
+    /// on this node.
     async fn lack_of_space_for_copy(self, entry_bytes: u64) -> Option<Rejection> {
         if entry_bytes < CHECKED_BYTES_MIN {
             return None;

@@ -85,7 +85,8 @@ async fn stop_moves(shards: &Shards, topology: &Topology) -> Result<MoveLease, F
     Ok(lease)
 }
 
-/// Every write that was acknowledged before the returned time is in the point, and none that was sent after it.
+/// Pauses the shards, and has each keep its state. Every write that was acknowledged before the returned time is in the point, and
+/// none that was sent after it.
 async fn take_shards(
     cluster: &ClusterHandle,
     shards: &Shards,
@@ -107,7 +108,8 @@ async fn take_shards(
     Ok((time, join_all(involved.iter().map(take)).await.into_iter().collect::<Result<_, _>>()?))
 }
 
-/// `None` unless every slot is in exactly one shard. Between two steps of a migration, some are in none.
+/// Returns the shards of a point with their slots. `None` unless every slot is in exactly one shard. Between two steps of a
+/// migration, some are in none.
 fn slots_of(topology: &Topology, taken: &BTreeMap<ShardId, TakenShard>) -> Option<Vec<PointShard>> {
     let mut parts = Vec::new();
     for (&shard, TakenShard { slot_epoch, slots, previous, losses, .. }) in taken {

@@ -144,7 +144,7 @@ impl RaftCalls for Service {
         Ok(Response::new(wire::SnapshotResponse { vote: Some(convert::vote_to_wire(&response.vote)) }))
     }
 
-    /// The files are served even if their replica does not run: they may have the last intact copy.
+    /// Sends blobs to a peer. The files are served even if their replica does not run: they may have the last intact copy.
     async fn fetch_blobs(&self, request: Request<wire::FetchBlobsRequest>) -> Reply<Self::FetchBlobsStream> {
         let wire::FetchBlobsRequest { target, ids, fingerprints } = request.into_inner();
         let caller = sender(target.as_ref());
@@ -217,8 +217,8 @@ impl RaftCalls for Service {
         Ok(Response::new(wire::ProposeMetadataResponse { result: Some(result) }))
     }
 
-    /// Only the first release makes this call. Its replica would come back with the same id, and vote as if it had kept
-    /// its state.
+    /// Refuses to release a replica. Only the first release makes this call. Its replica would come back with the same id, and vote
+    /// as if it had kept its state.
     async fn release(&self, request: Request<wire::ReleaseRequest>) -> Reply<wire::ReleaseResponse> {
         self.lookup.shard(request.into_inner().target)?;
         let reason = "a damaged replica cannot be rebuilt until its node runs the same release as the others: upgrade it";

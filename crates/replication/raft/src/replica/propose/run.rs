@@ -224,7 +224,7 @@ impl Proposer {
         Ok(())
     }
 
-    /// The parts of the batch are proposed again once nothing is in flight.
+    /// Puts a batch back into the queue. The parts of the batch are proposed again once nothing is in flight.
     fn propose_later(&mut self, number: u64) {
         self.plan.in_flight_max = 1;
         self.queue.state.lock().put_back(number);
