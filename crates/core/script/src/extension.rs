@@ -44,7 +44,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// `spare_bytes` is the memory that the machine has left.
+    /// Computes the budget of a script. `spare_bytes` is the memory that the machine has left.
     pub fn new(
         initial: ScriptLimits,
         extension: Option<Extension>,
@@ -136,7 +136,7 @@ pub(crate) struct Shortage {
 }
 
 impl Shortage {
-    /// Must be called before each script.
+    /// Returns the size up to which a script may make its shard grow. Must be called before each script.
     pub fn stored_bytes_max(&mut self, is_short: bool, stored_bytes: usize, now: Duration) -> usize {
         let same = self.known.filter(|(_, met_at)| now < *met_at + SHORTAGE_REMEMBERED_FOR);
         let at_onset = same.map_or(stored_bytes, |(at_onset, _)| at_onset);

@@ -111,12 +111,12 @@ impl Runner {
         })
     }
 
-    /// For the reply to PUBLISH.
+    /// Sets how subscribers are counted for the reply to PUBLISH.
     pub fn count_subscribers_with(&self, count: CountSubscribers) {
         self.count_subscribers.get_or_init(|| count);
     }
 
-    /// Limits are extended only as far as the machine's memory allows.
+    /// Records how much memory is free. Limits are extended only as far as the machine's memory allows.
     pub fn set_spare_memory(&self, bytes: u64) {
         self.spare_bytes.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
     }
@@ -285,7 +285,7 @@ fn reported(name: &[u8]) -> String {
     name[..name.len().min(REPORTED_NAME_BYTES_MAX)].escape_ascii().to_string()
 }
 
-/// A user whose rules this release does not know may do nothing.
+/// Returns the permissions of an encoded user. A user whose rules this release does not know may do nothing.
 fn permissions_of<'a>(cache: &'a mut BTreeMap<Bytes, Permissions>, encoded: &[u8]) -> &'a Permissions {
     if !cache.contains_key(encoded) {
         if cache.len() >= CACHED_USERS_MAX {

@@ -40,7 +40,7 @@ impl Cause {
         Self::Killed,
     ];
 
-    /// `None` unless the rejection is due to a limit or an operator.
+    /// Classifies a rejection. `None` unless the rejection is due to a limit or an operator.
     pub(crate) fn of(rejection: &Rejection) -> Option<Self> {
         Some(match rejection {
             Rejection::ScriptExceededCap(ScriptLimit::Time) => Self::ExtendedTime,

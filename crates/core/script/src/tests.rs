@@ -68,7 +68,7 @@ impl Leader {
         self.runner.evaluate(&*machine, &sent, &Unreadable::default(), &NoBlobs, &self.kill_switch).unwrap()
     }
 
-    /// `None` if the batch is void.
+    /// Applies a batch. `None` if the batch is void.
     fn apply(&mut self, payload: &Bytes) -> Option<Vec<Outcome>> {
         match self.machine.try_apply(&Batch::decode(payload).unwrap(), &NoBlobs).unwrap().parts.remove(0) {
             PartOutcome::Applied(outcomes) => Some(outcomes),
@@ -90,7 +90,7 @@ impl Leader {
         last_line(self.commit(&[command]).remove(0))
     }
 
-    /// Also returns how many milliseconds the script has taken.
+    /// Runs a script, and also returns how many milliseconds it has taken.
     fn time(&mut self, source: &str) -> (Result<String, Rejection>, u64) {
         let began_us = self.clock_us.load(Relaxed);
         (self.run(source), (self.clock_us.load(Relaxed) - began_us) / 1000)

@@ -75,7 +75,7 @@ pub(crate) struct QueueNames {
 }
 
 impl QueueNames {
-    /// For a key that is not in the catalog, so that its type is unknown.
+    /// Adds a key that is not in the catalog, so that its type is unknown.
     pub fn add_name(&mut self, key: &StreamKey) {
         if let Some(queue) = without(key, META) {
             self.with_meta.insert(self.hasher.hash_one(queue));
@@ -103,7 +103,7 @@ impl QueueNames {
     }
 }
 
-/// The catalog must have such keys even if they are not selected.
+/// Whether a key has the name of a queue's counter. The catalog must have such keys even if they are not selected.
 pub(super) fn may_be_counter(key: &StreamKey) -> bool {
     key.name().ends_with(COUNTER)
 }
@@ -170,7 +170,8 @@ impl JobQueues {
             .collect()
     }
 
-    /// The parents of flows come first, because a child must find its parent when it finishes.
+    /// Returns the keys with the ids of the queues in this state. The parents of flows come first, because a child must find its
+    /// parent when it finishes.
     pub fn ids(&self, state: QueueState) -> Vec<ListedStream> {
         let queues = self.by_name.values().filter(|queue| queue.state == state);
         let mut ids: Vec<_> = queues.flat_map(|queue| &queue.ids).cloned().collect();
@@ -187,7 +188,8 @@ impl JobQueues {
         matches!(self.role_of(listed), Some((queue, Role::Ids | Role::Data)) if self.by_name[&queue].state == QueueState::Equal)
     }
 
-    /// A join of a key that the cluster has would put back the ids that workers take during the restore.
+    /// Records a key that the cluster already has. A join of a key that the cluster has would put back the ids that workers take
+    /// during the restore.
     pub fn add_equal(&mut self, listed: &ListedStream) {
         self.queue_mut(listed).ids.retain(|ids| ids.key != listed.key);
     }
@@ -202,7 +204,7 @@ impl JobQueues {
         self.by_name.get_mut(&queue).expect("it was just found")
     }
 
-    /// `None` if no pass restores the key.
+    /// Returns the pass that restores a key. `None` if no pass restores the key.
     pub fn pass_of(&self, listed: &ListedStream) -> Option<Pass> {
         if let Some((queue, role)) = self.role_of(listed) {
             let is_claimed = self.by_name[&queue].state == QueueState::Claimed;

@@ -31,8 +31,9 @@ impl RestoreKind {
     }
 }
 
-/// `restore_others` gets the keys that need no special care, a batch at a time, and counts those that it creates. It also gets
-/// the streams of queues, except in [`Mode::Exclusive`], where it would fail if a producer had created one meanwhile.
+/// Restores the keys in passes. `restore_others` gets the keys that need no special care, a batch at a time, and counts those that
+/// it creates. It also gets the streams of queues, except in [`Mode::Exclusive`], where it would fail if a producer had created one
+/// meanwhile.
 pub(crate) async fn restore_in_passes(
     remote: &RemoteCluster,
     source: &Source<'_>,
@@ -97,7 +98,8 @@ impl Steps<'_> {
         Ok(())
     }
 
-    /// A conflict does not fail the restore: these keys hold no jobs, and a second run would find that the queue has changed.
+    /// Merges keys that clients may have written too. A conflict does not fail the restore: these keys hold no jobs, and a second
+    /// run would find that the queue has changed.
     async fn merge_shared(&mut self, keys: &[ListedStream]) -> anyhow::Result<()> {
         let results = self.merge(keys, self.kind.merge_mode()).await?;
         for (target, result) in self.source.targets(keys).iter().zip(results) {
@@ -178,7 +180,7 @@ impl Steps<'_> {
         Ok(results)
     }
 
-    /// Repeating the loads continues a key that an interrupted run has begun.
+    /// Loads keys under temporary names. Repeating the loads continues a key that an interrupted run has begun.
     async fn load(&self, kind: OwnKey, keys: &[ListedStream]) -> anyhow::Result<()> {
         let mut loader = Loader::new(self.remote, self.source.chain, Mode::Exclusive);
         loader.load(&own_keys(self.source, kind, keys), self.progress).await?;

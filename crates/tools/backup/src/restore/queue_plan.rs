@@ -103,6 +103,8 @@ pub(super) fn own_keys<'a>(source: &Source<'_>, kind: OwnKey, keys: &'a [ListedS
     targets
 }
 
+/// Reports what the restore does with the job queues.
+///
 /// # Errors
 /// A queue was left out, unless `--skip-existing` allows that.
 pub(super) fn report_queues(queues: &JobQueues, selection: &Selection) -> anyhow::Result<()> {

@@ -20,6 +20,8 @@ use rivermark_types::versions;
 use crate::cluster::reply::{internal, invalid_script, reply_error};
 use crate::node::Node;
 
+/// Runs a command that manages scripts.
+///
 /// # Errors
 /// The code or the payload is refused, or the metadata shard has no leader.
 pub async fn execute(node: &Node, command: ScriptCommand) -> Result<Frame, ReplyError> {
@@ -82,7 +84,8 @@ pub(super) fn limits(node: &Node) -> ScriptLimits {
     }
 }
 
-/// A limit below its default is a hard one. The packaged configuration spells out the defaults, so those cannot be.
+/// Returns the caps up to which a script's limits may be extended. A limit below its default is a hard one. The packaged
+/// configuration spells out the defaults, so those cannot be.
 pub(super) fn extension(node: &Node, initial: ScriptLimits) -> Option<Extension> {
     let cap = |initial: u64, default, extended: u64| {
         if initial < default { initial } else { extended.max(initial) }
@@ -100,7 +103,7 @@ pub(super) fn extension(node: &Node, initial: ScriptLimits) -> Option<Extension>
         .then(|| Extension { caps, revision: node.scripts.limits_revision() })
 }
 
-/// Any shard may run a long script, so it asks all leaders.
+/// Ends a long script. Any shard may run a long script, so it asks all leaders.
 async fn kill(node: &Node) -> Result<Frame, ReplyError> {
     let topology = node.cluster.topology();
     if topology.version() < versions::LONG_SCRIPTS {
@@ -114,7 +117,7 @@ async fn kill(node: &Node) -> Result<Frame, ReplyError> {
     Err(answers.into_iter().find_map(Result::err).map_or(ReplyError::NothingToKill, reply_error))
 }
 
-/// Only a script that compiles is cached.
+/// Checks that a script compiles. Only a script that compiles is cached.
 pub(super) async fn check(node: &Node, script: &Script) -> Result<(), ReplyError> {
     interpret(node, script.clone(), Interpreter::check_script).await
 }
