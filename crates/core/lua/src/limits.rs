@@ -87,7 +87,8 @@ impl Watchdog {
     }
 
     pub fn begin_script(&self, lua: &Lua, initial: Duration, cap: Duration) {
-        let (cpu, now) = ((self.clocks.cpu)(), (self.clocks.elapsed)());
+        let cpu = (self.clocks.cpu)();
+        let now = (self.clocks.elapsed)();
         let mut command = self.command();
         let (cpu_began, _) = *command.began.get_or_insert((cpu, now));
         command.timer.begin_script(cpu.saturating_sub(cpu_began), initial, cap);

@@ -34,8 +34,9 @@ impl Leader {
         let kill_switch = Arc::new(KillSwitch::default());
         let kill_at_us = Arc::new(AtomicU64::new(u64::MAX));
         let clock: Clock = {
-            let (clock_us, kill_switch, kill_at_us) =
-                (clock_us.clone(), kill_switch.clone(), kill_at_us.clone());
+            let clock_us = clock_us.clone();
+            let kill_switch = kill_switch.clone();
+            let kill_at_us = kill_at_us.clone();
             Arc::new(move || {
                 let now = clock_us.fetch_add(TICK_US, Relaxed);
                 if now == kill_at_us.load(Relaxed) {

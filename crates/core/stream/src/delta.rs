@@ -129,7 +129,8 @@ impl Delta {
 
     /// Takes the first key out of `keys` after its last step.
     fn write_step(&mut self, key: &StreamKey, page: &mut Page, blobs: &dyn Blobs) -> Result<(), PointError> {
-        let (old, new) = (self.old.get(key), self.new.object(key));
+        let old = self.old.get(key);
+        let new = self.new.object(key);
         if self.begun.is_none() {
             let is_skipped = !self.selection.contains(key) || self.note_rename(key, old, new, page);
             if is_skipped {
@@ -162,7 +163,8 @@ impl Delta {
         page: &mut Page,
     ) -> bool {
         let stream = new.and_then(ObjectRef::stream);
-        let (old_uid, new_uid) = (old.uid(key), stream.map(|stream| identity_of(key, stream).uid));
+        let old_uid = old.uid(key);
+        let new_uid = stream.map(|stream| identity_of(key, stream).uid);
         if !self.defers_arrivals || old_uid == new_uid {
             return false;
         }

@@ -278,7 +278,8 @@ impl Connection {
                 }
             }
             reserved = async { gate.as_mut().expect("polled only when there is one").await }, if gate.is_some() => {
-                (self.gate, self.reserved) = (None, reserved);
+                self.gate = None;
+                self.reserved = reserved;
                 self.pipeline.observe(Event::GateOpened);
             }
             ready = stream.ready(wanted.unwrap_or(Interest::READABLE)), if wanted.is_some() => {

@@ -120,7 +120,8 @@ proptest! {
     #[test]
     fn machines_round_trip_and_agree(commands in commands(), cut in any::<prop::sample::Index>()) {
         let cut = cut.index(commands.len());
-        let (mut first, mut second) = (Machine::new(), Machine::new());
+        let mut first = Machine::new();
+        let mut second = Machine::new();
         for (i, command) in commands.iter().enumerate() {
             if i == cut {
                 second = Machine::restore(&second.snapshot()).expect("its own snapshot");

@@ -183,7 +183,8 @@ impl State {
         };
         Ok(match task {
             ReadTask::Changes { previous, point } => {
-                let (old, new) = (self.image((shard, previous))?, self.image((shard, point))?);
+                let old = self.image((shard, previous))?;
+                let new = self.image((shard, point))?;
                 (Some(point), Work::changes(old, new, selection))
             }
             ReadTask::Compare { point, keys, listed, defers_arrivals } => {

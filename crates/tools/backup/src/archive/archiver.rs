@@ -128,7 +128,8 @@ impl State {
             self.chain = Some(OpenChain { next, began_at: header.time, size, files: BTreeMap::new() });
         }
         if let Some(chain) = &mut self.chain {
-            (chain.next.sequence, chain.next.point) = (header.sequence.next(), header.point);
+            chain.next.sequence = header.sequence.next();
+            chain.next.point = header.point;
             chain.files.extend(header.files());
             chain.size.deltas += 1;
             chain.size.delta_bytes +=
@@ -225,7 +226,8 @@ impl<'a, S: Source> Archiver<'a, S> {
     async fn load(&self) -> anyhow::Result<()> {
         let entries = self.read_last_chain().await?;
         let mut state = self.state.borrow_mut();
-        (state.chain, state.must_store_at) = (None, None);
+        state.chain = None;
+        state.must_store_at = None;
         state.last = entries.iter().flatten().next_back().map(|last| (last.clone(), last.time));
         match entries.len().checked_sub(1).map(|index| chain_up_to(&entries, index)) {
             Some(Ok(chain)) => chain.into_iter().for_each(|header| state.add(header)),
@@ -377,7 +379,8 @@ impl<'a, S: Source> Archiver<'a, S> {
             }
         } else {
             let body = compress(records.rest).await?;
-            (header.parts, header.body) = (records.parts, Part::of(0, &body));
+            header.parts = records.parts;
+            header.body = Part::of(0, &body);
             self.keeping(&[point.id], self.output.create(header.sequence.file(), header.encode_with(&body)))
                 .await?;
             self.note_stored(&header);

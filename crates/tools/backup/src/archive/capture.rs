@@ -119,7 +119,9 @@ impl<S: Source> Capture<'_, S> {
         while request.shard.is_some() {
             let began = Instant::now();
             let page = self.source.read(&request).await?;
-            (request.page, request.shard, request.task) = (request.page + 1, page.next, None);
+            request.page += 1;
+            request.shard = page.next;
+            request.task = None;
             arrived.extend(page.arrived.into_iter().map(|(key, _)| key.detached()));
             let mut bytes = 0;
             for fragment in page.fragments {

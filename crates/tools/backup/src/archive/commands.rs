@@ -50,7 +50,8 @@ pub(crate) async fn follow(
         takeover_after: TAKEOVER_AFTER,
         registration_timeout: Duration::from_secs(arguments.cluster.wait_seconds),
     };
-    let [mut interrupt, mut terminate] = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let mut signalled = async || {
         tokio::select! {
             _ = interrupt.recv() => {}

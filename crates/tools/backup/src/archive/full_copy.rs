@@ -48,7 +48,8 @@ impl<'a> FullCopyWriter<'a> {
                 let part = self.output.create_part(self.sequence, std::mem::take(&mut listing)).await?;
                 self.full_copy.listings.push((last, part));
             }
-            (self.records, self.listing) = (records, listing);
+            self.records = records;
+            self.listing = listing;
             self.next = if is_last { None } else { last.next() };
         }
         self.records.flush().await?;

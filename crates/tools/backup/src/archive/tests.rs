@@ -179,7 +179,8 @@ impl Source for Cluster {
                 self.apply(&Command::Delete(vec![key(self.draw(8))]));
             }
         }
-        let (id, machine) = (self.hour() + 1, self.machine.borrow().clone());
+        let id = self.hour() + 1;
+        let machine = self.machine.borrow().clone();
         let previous = match self.point(request.previous) {
             Ok(previous) if machine.has_keys_of(&previous) => PreviousState::Unchanged,
             Ok(_) => PreviousState::Changed,
