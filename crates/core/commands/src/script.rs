@@ -73,7 +73,7 @@ pub struct ScriptLimits {
 /// How far a script's limits grow while it works through existing data. The default, which the calls in old logs have, extends nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Extension {
-    /// The highest limits. A cap below its base limit has no effect.
+    /// The highest limits. A cap below its initial limit has no effect.
     pub caps: ScriptLimits,
     /// A number that changes whenever an operator sets a limit at the client's node.
     pub revision: u64,

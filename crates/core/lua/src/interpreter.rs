@@ -40,7 +40,7 @@ pub trait Host {
 
     fn log(&mut self, level: u8, message: &[u8]);
 
-    /// Is asked before the script begins, and after each command.
+    /// Returns what the script may use now. It is asked before the script begins, and after each command.
     fn allowance(&self) -> Allowance;
 }
 
@@ -57,7 +57,7 @@ pub struct Invocation<'a> {
     /// The protocol of the reply.
     pub protocol: Protocol,
     pub seed: u64,
-    /// The base limit on its CPU time, and the cap on that of its command.
+    /// The initial limit on its CPU time, and the cap on that of its command.
     pub time: (Duration, Duration),
 }
 
@@ -105,6 +105,8 @@ impl Interpreter {
         Ok(result.unwrap_or_else(|message| format!("-ERR {}\r\n", message.replace(['\r', '\n'], " ")).into()))
     }
 
+    /// Checks that a script compiles.
+    ///
     /// # Errors
     /// The script does not compile.
     pub fn check_script(&mut self, script: &Script, limits: ScriptLimits) -> std::result::Result<(), String> {
@@ -129,7 +131,7 @@ impl Interpreter {
         }
     }
 
-    /// For work that is a command of its own, and has no extension.
+    /// Runs work that is a command of its own, and has no extension.
     fn alone<T>(
         &mut self,
         limits: ScriptLimits,
@@ -144,14 +146,14 @@ impl Interpreter {
 
     fn within<T>(
         &mut self,
-        (base, cap): (Duration, Duration),
+        (initial, cap): (Duration, Duration),
         allowance: Allowance,
         work: impl FnOnce(&mut Sandbox, &Watchdog) -> Result<T>,
     ) -> std::result::Result<std::result::Result<T, String>, ScriptLimit> {
         let watchdog = &self.watchdog;
         let sandbox =
             self.sandbox.get_or_insert_with(|| Sandbox::new(watchdog).expect("the sandbox is valid Lua"));
-        watchdog.begin_script(&sandbox.lua, base, cap);
+        watchdog.begin_script(&sandbox.lua, initial, cap);
         let result =
             watchdog.allow(&sandbox.lua, allowance).and_then(|()| with_stack(|| work(sandbox, watchdog)));
         let lacks_memory = matches!(result.as_ref().map_err(root_cause), Err(Error::MemoryError(_)));
@@ -311,7 +313,7 @@ fn ask_host(
     }
 }
 
-/// Only text is compiled. Luau trusts its bytecode, so that must never come from a client.
+/// Compiles code to a function. Only text is compiled. Luau trusts its bytecode, so that must never come from a client.
 fn compile(lua: &Lua, code: &[u8], name: &str, globals: Table) -> Result<Function> {
     let bytecode = mlua::chunk::Compiler::new()
         .set_disabled_builtins(["unpack"])

@@ -86,11 +86,12 @@ impl Watchdog {
         *self.command() = RunningCommand { kill_switch, ..RunningCommand::default() };
     }
 
-    pub fn begin_script(&self, lua: &Lua, base: Duration, cap: Duration) {
-        let (cpu, now) = ((self.clocks.cpu)(), (self.clocks.elapsed)());
+    pub fn begin_script(&self, lua: &Lua, initial: Duration, cap: Duration) {
+        let cpu = (self.clocks.cpu)();
+        let now = (self.clocks.elapsed)();
         let mut command = self.command();
         let (cpu_began, _) = *command.began.get_or_insert((cpu, now));
-        command.timer.begin_script(cpu.saturating_sub(cpu_began), base, cap);
+        command.timer.begin_script(cpu.saturating_sub(cpu_began), initial, cap);
         // Many short scripts must not pass the cap without a sample.
         let is_late = cpu.saturating_sub(cpu_began) > cap;
         self.next_sample_us.store(if is_late { 0 } else { micros(now + SAMPLE_INTERVAL) }, Relaxed);
@@ -118,7 +119,8 @@ impl Watchdog {
         Ok(())
     }
 
-    /// Once this has failed it keeps failing, so a script gains nothing by catching the error.
+    /// Checks the script against its limits. Once this has failed it keeps failing, so a script gains nothing by catching the
+    /// error.
     pub fn check(&self) -> mlua::Result<()> {
         let checks = self.checks.load(Relaxed).wrapping_add(1);
         self.checks.store(checks, Relaxed);
@@ -162,7 +164,7 @@ impl Watchdog {
         if lua.used_memory() > at_start + bytes_max { Err(self.exceed(ScriptLimit::Memory)) } else { Ok(()) }
     }
 
-    /// For a function that builds a text outside the interpreter's memory.
+    /// Checks the size of a text that a function builds outside the interpreter's memory.
     pub fn check_buffer(&self, bytes: usize) -> mlua::Result<()> {
         if bytes > self.bytes_max.load(Relaxed) {
             Err(self.exceed(ScriptLimit::Memory))

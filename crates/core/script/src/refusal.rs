@@ -40,14 +40,14 @@ impl Cause {
         Self::Killed,
     ];
 
-    /// `None` unless the rejection is due to a limit or an operator.
+    /// Classifies a rejection. `None` unless the rejection is due to a limit or an operator.
     pub(crate) fn of(rejection: &Rejection) -> Option<Self> {
         Some(match rejection {
             Rejection::ScriptExceededCap(ScriptLimit::Time) => Self::ExtendedTime,
             Rejection::ScriptExceededCap(ScriptLimit::Memory) => Self::ExtendedMemory,
             Rejection::ScriptExceeded(limit)
             | Rejection::ScriptExceededCap(limit)
-            | Rejection::ScriptExceededBase(limit) => match limit {
+            | Rejection::ScriptExceededInitial(limit) => match limit {
                 ScriptLimit::Time => Self::Time,
                 ScriptLimit::Memory => Self::Memory,
                 ScriptLimit::Output => Self::Output,

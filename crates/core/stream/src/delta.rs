@@ -40,7 +40,7 @@ const SUMMARY_BYTES: usize = 24;
 /// The edits that have not been read yet.
 pub struct Delta {
     new: Keyspace,
-    old: Base,
+    old: OldKeys,
     selection: Selection,
     defers_arrivals: bool,
     /// The keys to look at. The first may have some edits already.
@@ -52,20 +52,20 @@ pub struct Delta {
     page_bytes: usize,
 }
 
-enum Base {
+enum OldKeys {
     Keys(Box<Keyspace>),
     Listed(BTreeMap<StreamKey, KeySummary>),
 }
 
 impl Delta {
-    /// For a copy that equals `old`.
+    /// Begins the delta for a copy that equals `old`.
     pub fn since(old: &Machine, new: &Machine, selection: Selection) -> Self {
         let keys = new.keyspace.keys_changed_since(&old.keyspace).into();
-        let old = Base::Keys(Box::new(old.keyspace.clone()));
+        let old = OldKeys::Keys(Box::new(old.keyspace.clone()));
         Self { keys, defers_arrivals: true, ..Self::of(old, new, selection) }
     }
 
-    /// For a copy that has the listed keys in this range, and no others.
+    /// Begins the delta for a copy that has the listed keys in this range, and no others.
     pub fn compared(listed: Vec<KeySummary>, range: KeyRange, new: &Machine, selection: Selection) -> Self {
         let listed: BTreeMap<_, _> =
             listed.into_iter().map(|summary| (summary.key.clone(), summary)).collect();
@@ -73,10 +73,10 @@ impl Delta {
             KeyRange::One(key) => ([key].into(), None),
             KeyRange::Between(first, last) => (listed.keys().cloned().collect(), Some((first, last))),
         };
-        Self { keys, unvisited, ..Self::of(Base::Listed(listed), new, selection) }
+        Self { keys, unvisited, ..Self::of(OldKeys::Listed(listed), new, selection) }
     }
 
-    fn of(old: Base, new: &Machine, selection: Selection) -> Self {
+    fn of(old: OldKeys, new: &Machine, selection: Selection) -> Self {
         Self {
             new: new.keyspace.clone(),
             old,
@@ -95,12 +95,12 @@ impl Delta {
         Self { defers_arrivals, ..self }
     }
 
-    /// For tests, whose keys are too small to need several steps.
+    /// Sets the size of a page, for tests, whose keys are too small to need several steps.
     pub fn with_page_bytes(self, page_bytes: usize) -> Self {
         Self { page_bytes, ..self }
     }
 
-    /// Also returns whether the page is the last.
+    /// Returns the next page, and whether it is the last.
     ///
     /// # Errors
     /// Some entries cannot be read.
@@ -129,7 +129,8 @@ impl Delta {
 
     /// Takes the first key out of `keys` after its last step.
     fn write_step(&mut self, key: &StreamKey, page: &mut Page, blobs: &dyn Blobs) -> Result<(), PointError> {
-        let (old, new) = (self.old.get(key), self.new.object(key));
+        let old = self.old.get(key);
+        let new = self.new.object(key);
         if self.begun.is_none() {
             let is_skipped = !self.selection.contains(key) || self.note_rename(key, old, new, page);
             if is_skipped {
@@ -162,7 +163,8 @@ impl Delta {
         page: &mut Page,
     ) -> bool {
         let stream = new.and_then(ObjectRef::stream);
-        let (old_uid, new_uid) = (old.uid(key), stream.map(|stream| identity_of(key, stream).uid));
+        let old_uid = old.uid(key);
+        let new_uid = stream.map(|stream| identity_of(key, stream).uid);
         if !self.defers_arrivals || old_uid == new_uid {
             return false;
         }
@@ -173,7 +175,7 @@ impl Delta {
     }
 }
 
-impl Base {
+impl OldKeys {
     fn get(&self, key: &StreamKey) -> Old<'_> {
         match self {
             Self::Keys(keys) => keys.object(key).map_or(Old::Missing, Old::Object),
@@ -214,7 +216,7 @@ pub fn list(
     Ok(page)
 }
 
-/// About so many keys. If more follow, also the position up to which these are all.
+/// Returns about so many keys. If more follow, also returns the position up to which these are all.
 fn keys_between(
     keyspace: &Keyspace,
     first: KeyPosition,

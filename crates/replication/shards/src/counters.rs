@@ -1,4 +1,4 @@
-//! Counters for the metrics. They are plain atomics, so reading several of them does not give a consistent snapshot.
+//! Counters for the metrics. They are plain atomics, so reading several of them does not show one instant.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -109,7 +109,7 @@ impl Counters {
         self.expired_keys.add(tally.expired);
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the counters, for CONFIG RESETSTAT.
     pub fn reset(&self) {
         [&self.key_hits, &self.key_misses, &self.expired_keys].into_iter().for_each(InfoCounter::reset);
         self.refused_scripts.forget_recent();

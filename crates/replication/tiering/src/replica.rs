@@ -4,7 +4,7 @@
 //! * Every cold blob of the machine, and every blob of the latest snapshot, is in a durable file, unless that is damaged.
 //! * Only the roots of a durable snapshot decide what is garbage, because a restart replays from there.
 //! * A blob that a state does not need is not needed by any later one. So the files that serve a snapshot serve the machine too.
-//!   Only an Attach breaks this, as which a staged stream counts too: it brings blobs with any id. So whatever is known about "all blobs up to an id" holds only for
+//!   Only an Attach breaks this, as which a provisional stream counts too: it brings blobs with any id. So whatever is known about "all blobs up to an id" holds only for
 //!   states with the same [`Tiered::last_attach`].
 
 use std::collections::BTreeSet;
@@ -152,7 +152,7 @@ pub(crate) struct State {
     pub(crate) awaits_amendment: bool,
     /// A payload for the leader to propose.
     pub(crate) wanted_amendment: Option<Bytes>,
-    /// The staged streams whose files this process has linked.
+    /// The provisional streams whose files this process has linked.
     pub(crate) linked: BTreeSet<u64>,
     pub(crate) erasures: Erasures,
 }
@@ -248,7 +248,7 @@ impl ReplicaHistory {
         self.context.node.count_fresh(self.fresh_bytes.swap(0, Ordering::Relaxed), 0);
     }
 
-    /// Must be called after every change of the machine, under its lock.
+    /// Records the machine's use of memory and blobs. Must be called after every change of the machine, under its lock.
     pub fn observe(&self, machine: &dyn StateMachine) {
         debug_assert!(self.cell.machine.is_locked());
         let footprint = machine.footprint();
@@ -270,8 +270,8 @@ impl ReplicaHistory {
             let known =
                 [state.snapshot.attach, state.applied_attach].into_iter().find(|at| at.id == last_attach);
             let attach = known.unwrap_or(LoggedAttach { id: last_attach, index });
-            // The blobs of a staged stream may be in no file here.
-            let last_blob = if roots.staged.is_empty() { roots.last_id } else { BlobId::default() };
+            // The blobs of a provisional stream may be in no file here.
+            let last_blob = if roots.provisional.is_empty() { roots.last_id } else { BlobId::default() };
             debug_assert!(
                 last_attach >= state.snapshot.attach.id,
                 "a later snapshot has every Attach of an earlier one"
@@ -307,7 +307,8 @@ impl ReplicaHistory {
         &self.context.node
     }
 
-    /// For an image that is released without the help of later log entries, because those may wait for it.
+    /// Registers an image of the machine. For an image that is released without the help of later log entries, because those may
+    /// wait for it.
     pub fn hold_image(&self) -> [HeldImage; 2] {
         [self.images.hold(), self.context.node.images.hold()]
     }
@@ -322,7 +323,7 @@ impl ReplicaHistory {
         let _ = offload(move || drop(keys)).await;
     }
 
-    /// Must be called for all that arrives of a snapshot and of its history.
+    /// Limits the rate at which bytes are received. Must be called for all that arrives of a snapshot and of its history.
     pub async fn throttle(&self, bytes: usize) {
         if (self.context.is_moving_here)(self.shard) {
             sleep_until(self.context.move_throttle.admit(bytes, Instant::now())).await;
@@ -404,12 +405,14 @@ impl ReplicaHistory {
         Ok(Box::pin(offload(move || history.write_copies_blocking(index, &copies))).await?)
     }
 
-    /// Call it once a snapshot up to `covered` is durable, and before a collection for it can report an erasure.
+    /// Removes the copies of blobs that were kept for a replay. Call it once a snapshot up to `covered` is durable, and before a
+    /// collection for it can report an erasure.
     pub async fn remove_copies(&self, covered: u64) {
         self.change_files(move |files| Ok(files.remove_replay_copies(covered)?)).await;
     }
 
-    /// A failure stops nothing, because the originals are there. Trimming must work on a full disk.
+    /// Writes the copies of blobs that a replay would need. A failure stops nothing, because the originals are there. Trimming must
+    /// work on a full disk.
     pub(crate) fn write_copies_blocking(&self, index: u64, copies: &Copies) {
         if copies.blobs.is_empty() {
             return;
@@ -452,7 +455,8 @@ impl ReplicaHistory {
         state.erasures.requested
     }
 
-    /// `None` until it has ended, and false if the disk had no room to rewrite the files that shards share.
+    /// Returns whether an erasure has succeeded. `None` until it has ended, and false if the disk had no room to rewrite the files
+    /// that shards share.
     pub fn is_erased(&self, erasure: u64) -> Option<bool> {
         let Erasures { ended, refused, .. } = self.state.lock().erasures;
         (ended >= erasure).then_some(refused != Some(ended))
@@ -463,7 +467,7 @@ impl ReplicaHistory {
         (requested > ended).then_some(requested)
     }
 
-    /// `None` if it failed, which has been dealt with.
+    /// Runs a change of the history files. `None` if it failed, which has been dealt with.
     pub(crate) async fn change_files<T: Send + 'static>(
         &self,
         change: impl FnOnce(&Arc<ShardHistory>) -> Result<T, StoreError> + Send + 'static,
@@ -553,7 +557,8 @@ impl ReplicaHistory {
         if is_written { Ok(()) } else { self.write_out_now().await }
     }
 
-    /// `finish` gets the fork before the machine is changed. If it still shared streams with the fork, they would be copied.
+    /// Writes out the fresh blobs of a fork, and releases them from the machine. `finish` gets the fork before the machine is
+    /// changed. If it still shared streams with the fork, they would be copied.
     async fn write_and_release<T: Send + 'static>(
         &self,
         fork: Box<dyn StateMachine>,
@@ -673,7 +678,7 @@ impl ReplicaHistory {
         InheritedDamage { is_suspect, has_losses: state.lost != LostEntries::None }
     }
 
-    /// Records that the machine has applied an Attach. A staged stream brings no `damage`, nor files until they are linked.
+    /// Records that the machine has applied an Attach. A provisional stream brings no `damage`, nor files until they are linked.
     pub fn note_attached(&self, attach: LoggedAttach, damage: Option<InheritedDamage>) {
         self.expect_blobs_of(attach.id);
         let mut state = self.state.lock();
@@ -704,14 +709,15 @@ impl ReplicaHistory {
         }
     }
 
-    /// From now on, no collection begins with roots from before this Attach, and one that runs ends early.
+    /// Announces the blobs of an Attach. From now on, no collection begins with roots from before this Attach, and one that runs
+    /// ends early.
     pub(crate) fn expect_blobs_of(&self, attach: u64) {
         let mut state = self.state.lock();
         state.files_attach = state.files_attach.max(attach);
     }
 
-    /// Must be called before a state with this last Attach relies on a blob that it finds in a file. A slot that returns to
-    /// the shard needs blobs again that a running collection may have found dead.
+    /// Waits until no collection from before an Attach runs. Must be called before a state with this last Attach relies on a blob
+    /// that it finds in a file. A slot that returns to the shard needs blobs again that a running collection may have found dead.
     pub(crate) async fn outlast_collection(&self, attach: u64) {
         self.expect_blobs_of(attach);
         if self.snapshot().attach.id < attach {
@@ -719,7 +725,7 @@ impl ReplicaHistory {
         }
     }
 
-    /// Must be called last before a snapshot is published.
+    /// Links the files that are borrowed from another shard. Must be called last before a snapshot is published.
     pub(crate) async fn link_borrowed(&self) -> io::Result<()> {
         if !self.files.has_borrowed_files() {
             return Ok(());
@@ -737,11 +743,11 @@ impl ReplicaHistory {
 
 /// Gets the blobs of a stream that moves here from another shard without being copied.
 ///
-/// Between the staging of the stream and its commit, each replica links the sender's files on its own node. A replica that was no
+/// Between attaching the stream and its commit, each replica links the sender's files on its own node. A replica that was no
 /// member then fetches the blobs from its peers when it comes to the commit.
 impl ReplicaHistory {
-    /// Links the files of a staged stream from the sender's replica on this node. Returns whether that has succeeded.
-    pub async fn link_staged(self: &Arc<Self>, sender: ShardId, attempt: u64) -> bool {
+    /// Links the files of a provisional stream from the sender's replica on this node. Returns whether that has succeeded.
+    pub async fn link_provisional(self: &Arc<Self>, sender: ShardId, attempt: u64) -> bool {
         let is_linked =
             self.stopping.run_until_cancelled(self.link(sender, attempt)).await.flatten().is_some();
         let mut state = self.state.lock();
@@ -753,7 +759,7 @@ impl ReplicaHistory {
 
     async fn link(self: &Arc<Self>, sender: ShardId, attempt: u64) -> Option<()> {
         self.await_machine(|machine| machine.last_attach() >= attempt).await?;
-        let roots = self.cell.read(|machine| machine.staged_roots(attempt))?;
+        let roots = self.cell.read(|machine| machine.provisional_roots(attempt))?;
         if self.state.lock().linked.contains(&attempt) || mutants::is_on(Mutant::ConfirmBeforeLink) {
             return Some(());
         }
@@ -768,7 +774,7 @@ impl ReplicaHistory {
         let lent = offload(move || own.can_link().then(|| lender.pin_blobs(roots, blocks_of)).flatten())
             .await
             .ok()??;
-        // Collections from before the staging would take the files for garbage, and so would those after a restart from an
+        // Collections from before the attempt would take the files for garbage, and so would those after a restart from an
         // older snapshot.
         while self.snapshot().attach.id < attempt {
             sleep(SNAPSHOT_POLL_INTERVAL).await;
@@ -783,7 +789,7 @@ impl ReplicaHistory {
         self.link_borrowed().await.map_err(|error| self.fail_unless_disk_full(&error)).ok()
     }
 
-    /// `None` if the replica stops first.
+    /// Waits until the machine meets a condition. `None` if the replica stops first.
     async fn await_machine(&self, is_met: impl Fn(&dyn StateMachine) -> bool) -> Option<()> {
         let mut applied = self.cell.applied_next();
         while !self.cell.read(|machine| is_met(machine)) {

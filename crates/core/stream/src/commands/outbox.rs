@@ -25,7 +25,7 @@ table! {
     columns {
         pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> BlobResult<Outcome>;
         pub(super) fn steps(view: &View<'_>, command: &OutboxCommand) -> u64;
-        /// Without the parts that it delivers, which must be decoded first.
+        /// Lists what a command accesses, without the parts that it delivers, which must be decoded first.
         pub(super) fn access<'a>(view: &View<'_>, accesses: &mut Accesses<'a>, command: &'a OutboxCommand) -> ();
     }
     match command {
@@ -52,8 +52,8 @@ table! {
             receiver::receive_piece(change, *id, *index, piece, *if_exists),
             delivery_steps(view, None) + steps_of_records(piece.len()),
             accesses.is_unknown |= view.cross_shard.inbox.arriving.contains_key(id) || !view.cross_shard.held.is_empty();
-        OutboxCommand::StageStream { message_id, records } =>
-            Ok(receiver::stage(change, *message_id, records)), steps_of_bytes(records.len()), ();
+        OutboxCommand::AttachStream { message_id, records } =>
+            Ok(receiver::attach(change, *message_id, records)), steps_of_bytes(records.len()), ();
         // The stream is cold, and what has waited for its key may read it.
         OutboxCommand::CommitStream { message_id, attempt } =>
             receiver::commit(change, *message_id, *attempt), delivery_steps(view, None), accesses.is_unknown = true;
@@ -67,8 +67,8 @@ table! {
     }
 }
 
-/// Any delivery may unblock all messages queued in the inbox. Only a short queue is examined; otherwise its size is the
-/// estimate.
+/// Estimates the cost of a delivery. Any delivery may unblock all messages queued in the inbox. Only a short queue is examined;
+/// otherwise its size is the estimate.
 fn delivery_steps(view: &View<'_>, part: Option<&Bytes>) -> u64 {
     let inbox = &view.cross_shard.inbox;
     let of_part = |part: &Bytes| Transaction::unpack(part).map_or(0, |part| transaction::steps(view, &part));

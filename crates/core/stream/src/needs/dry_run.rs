@@ -18,7 +18,7 @@ use crate::stream::blob::Position;
 
 struct DryRun<'a> {
     /// The machine behind the batches in flight.
-    base: Machine,
+    initial: Machine,
     unreadable: &'a Unreadable,
     blobs: &'a dyn Blobs,
     /// What precedes the batch, for each stream.
@@ -36,16 +36,16 @@ pub(crate) fn dry_run(
     blobs: &dyn Blobs,
 ) -> BlobResult<Option<Substitute>> {
     let Ok(Batch { stamp, parts }) = Batch::decode(payload) else { return Ok(None) };
-    let mut base = machine.clone();
-    base.keyspace.is_scratch = true;
+    let mut initial = machine.clone();
+    initial.keyspace.is_scratch = true;
     for batch in earlier.iter().flat_map(|earlier| Batch::decode(&earlier.payload)) {
-        if let Err(missing) = try_unless_attach(&mut base, &batch, blobs) {
+        if let Err(missing) = try_unless_attach(&mut initial, &batch, blobs) {
             // The payload will wait behind an amendment anyway.
             return unreadable.is_lost(missing).map(|_| None);
         }
     }
     let parts = parts.into_iter().map(Some).collect();
-    let mut run = DryRun { base, unreadable, blobs, records: BTreeMap::new(), stamp, parts };
+    let mut run = DryRun { initial, unreadable, blobs, records: BTreeMap::new(), stamp, parts };
     let mut is_changed = false;
     while let Some((missing, position)) = run.attempt()
         && run.avoid(missing, position)?
@@ -59,7 +59,7 @@ pub(crate) fn dry_run(
     }))
 }
 
-/// Only the applier can get a slot image.
+/// Tries a batch, unless it has an Attach. Only the applier can get a slot image.
 fn try_unless_attach(machine: &mut Machine, batch: &Batch, blobs: &dyn Blobs) -> BlobResult<()> {
     let decoded = DecodedBatch::new(batch);
     if machine.missing_for(decoded.with_migration()).is_none() {
@@ -69,7 +69,8 @@ fn try_unless_attach(machine: &mut Machine, batch: &Batch, blobs: &dyn Blobs) ->
 }
 
 impl DryRun<'_> {
-    /// The record has no stamp of its own, so that no further timer is due in it.
+    /// Returns the batch that records the damage found so far. The record has no stamp of its own, so that no further timer is due
+    /// in it.
     fn record(&self) -> Option<Batch> {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         for record in self.records.values() {
@@ -78,9 +79,9 @@ impl DryRun<'_> {
         (part.count() > 0).then(|| Batch { stamp: Stamp::default(), parts: vec![part.finish()] })
     }
 
-    /// `None` if it succeeds.
+    /// Tries the batch, and returns which blob is missing where. `None` if it succeeds.
     fn attempt(&self) -> Option<(MissingBlob, Position)> {
-        let mut machine = self.base.clone();
+        let mut machine = self.initial.clone();
         let parts = self.parts.iter().flatten().cloned().collect();
         let mut batches = self.record().into_iter().chain([Batch { stamp: self.stamp, parts }]);
         let missing =
@@ -97,7 +98,7 @@ impl DryRun<'_> {
         let locations = self.locate(missing.0, neighbours, command.as_ref());
         // A leader that has restarted cannot find that out again while a replica is down.
         let is_lost = is_lost
-            || locations.iter().any(|location| damage::recorded_range(&self.base, location).is_some());
+            || locations.iter().any(|location| damage::recorded_range(&self.initial, location).is_some());
         if locations.iter().filter(|location| self.add_record(location, is_lost)).count() > 0 {
             return Ok(true);
         }
@@ -113,7 +114,8 @@ impl DryRun<'_> {
         Ok(true)
     }
 
-    /// Scripts have seen the effects of the commands before them, so they must run again once one of those is taken out.
+    /// Postpones the scripts behind a command. Scripts have seen the effects of the commands before them, so they must run again
+    /// once one of those is taken out.
     fn defer_scripts_behind(&mut self, first_part: usize, at: usize) {
         for (number, part) in self.parts.iter_mut().enumerate().skip(first_part) {
             let Some(part) = part else { continue };
@@ -138,25 +140,29 @@ impl DryRun<'_> {
         None
     }
 
-    /// All streams are searched only if the command's own do not have the blob.
+    /// Finds the entries that a blob holds. All streams are searched only if the command's own do not have the blob.
     fn locate(
         &self,
         blob: BlobRef,
         neighbours: &BTreeSet<BlobRef>,
         command: Option<&Command>,
     ) -> Vec<BlobLocation> {
-        let own = self.base.excerpt(command.into_iter().flat_map(Command::keys));
+        let own = self.initial.excerpt(command.into_iter().flat_map(Command::keys));
         let found = damage::locate_around(&own, blob, neighbours, self.blobs);
-        if found.is_empty() { damage::locate_around(&self.base, blob, neighbours, self.blobs) } else { found }
+        if found.is_empty() {
+            damage::locate_around(&self.initial, blob, neighbours, self.blobs)
+        } else {
+            found
+        }
     }
 
     /// Returns false if the stream has all that it can be told.
     fn add_record(&mut self, BlobLocation { key, first, last }: &BlobLocation, is_lost: bool) -> bool {
-        let version = self.base.version();
+        let version = self.initial.version();
         if version < versions::QUEUES {
             return false;
         }
-        let Some(stream) = self.base.keyspace.get(key) else {
+        let Some(stream) = self.initial.keyspace.get(key) else {
             return false;
         };
         let earlier = self.records.get(key);

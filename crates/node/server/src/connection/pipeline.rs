@@ -109,7 +109,7 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    /// `has_input` is true if bytes were already read from the client.
+    /// Creates an empty pipeline. `has_input` is true if bytes were already read from the client.
     pub fn new(has_input: bool) -> Self {
         Self {
             collected: 0,
@@ -162,7 +162,7 @@ impl Pipeline {
             Event::Started => self.start(),
             Event::Backpressure => self.gate = Gate::Backpressure,
             Event::GateOpened => self.gate = Gate::Open,
-            Event::Completion { requests, bytes } => self.answer(requests, bytes),
+            Event::Answered { requests, bytes } => self.answer(requests, bytes),
             Event::Postponed => self.read_pace = ReadPace::default(),
             Event::WriteFailed { unread } => {
                 self.skipped_below = self.decoded + unread as u64;

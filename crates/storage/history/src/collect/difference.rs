@@ -9,11 +9,11 @@ pub(super) struct Difference {
     pub current: Roots,
 }
 
-/// Staged roots count like the others.
+/// Sorts the roots. Provisional roots count like the others.
 pub(super) fn sorted(mut roots: Roots) -> Roots {
-    for staged in std::mem::take(&mut roots.staged) {
-        roots.tails.extend(staged.tails);
-        roots.sections.extend(staged.sections);
+    for provisional in std::mem::take(&mut roots.provisional) {
+        roots.tails.extend(provisional.tails);
+        roots.sections.extend(provisional.sections);
     }
     roots.tails.sort_unstable();
     roots.tails.dedup();
@@ -23,7 +23,7 @@ pub(super) fn sorted(mut roots: Roots) -> Roots {
 }
 
 impl Difference {
-    /// Both must be [`sorted`].
+    /// Compares two sets of roots. Both must be [`sorted`].
     pub fn between(previous: &Roots, roots: &Roots) -> Self {
         let removed = apart(previous, roots, |_, _| false);
         let tails = removed.tails.iter().map(|tail| (tail.id, tail.id));

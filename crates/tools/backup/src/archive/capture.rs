@@ -1,12 +1,12 @@
 //! Reads the keys of a point, or its changes, from the cluster into records.
 
 use anyhow::Context;
-use rivermark_commands::point::{BaseState, KeyRange, KeySummary, ReadRequest, ReadTask, Selection};
+use rivermark_commands::point::{KeyRange, KeySummary, PreviousState, ReadRequest, ReadTask, Selection};
 use rivermark_standby::messages::Point;
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 use tokio::time::{Instant, sleep_until};
 
-use super::format::{Record, Sequence, Snapshot};
+use super::format::{FullCopy, Record, Sequence};
 use super::index::read_part;
 use super::output::{Output, Records};
 use super::source::Source;
@@ -45,23 +45,29 @@ impl<S: Source> Capture<'_, S> {
         Ok((page.listed, last))
     }
 
-    /// Adds the edits since the point `parent`. A shard that no longer has that point is compared with the snapshot of the chain, and its
+    /// Adds the edits since the point `parent`. A shard that no longer has that point is compared with the full copy of the chain, and its
     /// slots are returned.
     pub async fn add_changes(
         &self,
         parent: u64,
-        (chain, snapshot): (u32, &Snapshot),
+        (chain, full_copy): (u32, &FullCopy),
         out: &mut Records<'_>,
     ) -> anyhow::Result<Vec<(Slot, Slot)>> {
         let mut missing = Vec::new();
         for shard in &self.point.shards {
-            match shard.base {
-                BaseState::Unchanged => {}
-                BaseState::Missing => missing.extend(shard.slots.iter().map(|slots| (shard.shard, *slots))),
-                BaseState::Changed => {
+            match shard.previous {
+                PreviousState::Unchanged => {}
+                PreviousState::Missing => {
+                    missing.extend(shard.slots.iter().map(|slots| (shard.shard, *slots)))
+                }
+                PreviousState::Changed => {
                     // A restore handles each slot apart, so it cannot take a renamed stream from its former key.
                     for key in self
-                        .add_edits(shard.shard, ReadTask::Changes { base: parent, point: self.point.id }, out)
+                        .add_edits(
+                            shard.shard,
+                            ReadTask::Changes { previous: parent, point: self.point.id },
+                            out,
+                        )
                         .await?
                     {
                         self.compare(shard.shard, KeyRange::One(key), Vec::new(), out).await?;
@@ -70,7 +76,7 @@ impl<S: Source> Capture<'_, S> {
             }
         }
         let mut next = KeyPosition::START;
-        for &(end, part) in &snapshot.listings {
+        for &(end, part) in &full_copy.listings {
             let start = std::mem::replace(&mut next, end.next().unwrap_or(end));
             let overlaps = missing.iter().map(|(shard, (first, last))| {
                 (*shard, KeyPosition::of_slot(*first).max(start), KeyPosition::last_of_slot(*last).min(end))
@@ -113,7 +119,9 @@ impl<S: Source> Capture<'_, S> {
         while request.shard.is_some() {
             let began = Instant::now();
             let page = self.source.read(&request).await?;
-            (request.page, request.shard, request.task) = (request.page + 1, page.next, None);
+            request.page += 1;
+            request.shard = page.next;
+            request.task = None;
             arrived.extend(page.arrived.into_iter().map(|(key, _)| key.detached()));
             let mut bytes = 0;
             for fragment in page.fragments {

@@ -42,7 +42,8 @@ impl Output {
         offload(move || work(&*store)).await?
     }
 
-    /// A failed attempt may have created the file, or may yet do so. So only the same contents are tried again.
+    /// Creates a file, and retries after a failure. A failed attempt may have created the file, or may yet do so. So only the same
+    /// contents are tried again.
     pub async fn create(&self, name: Name, contents: Bytes) -> Result<(), Conflict> {
         loop {
             let contents = contents.clone();
@@ -87,7 +88,7 @@ pub(super) async fn compress(encoded: Vec<u8>) -> anyhow::Result<Bytes> {
     Ok(offload(move || Compressor::new()?.compress(&encoded)).await??)
 }
 
-/// The records of a point or a snapshot so far. A clone marks a place to return to.
+/// The records of a point or a full copy so far. A clone marks a place to return to.
 #[derive(Clone)]
 pub(super) struct Records<'a> {
     output: &'a Output,

@@ -21,12 +21,12 @@ use crate::remote::RemoteCluster;
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Short enough that another node gets a report before another archiver may take over.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A snapshot takes long, and goes on through any node while the leaders keep its point.
+/// A full copy takes long, and goes on through any node while the leaders keep its point.
 const READ_ATTEMPTS: usize = 3;
 
 /// Each call may be repeated after an error.
 pub(super) trait Source {
-    /// As points have it.
+    /// The cluster's id, as points have it.
     fn cluster_id(&self) -> Bytes;
 
     /// The latest that a point has come with.
@@ -40,9 +40,9 @@ pub(super) trait Source {
     async fn report(&self, report: wire::ArchiveReport) -> Result<Option<wire::OtherArchiver>, Status>;
 }
 
-/// Asks for a point of all keys, without a base.
+/// Asks for a point of all keys, without a previous one.
 pub(super) fn point_request(reader: u64) -> PointRequest {
-    PointRequest { reader, base: 0, selection: Selection::default(), failures: 0, keep: None }
+    PointRequest { reader, previous: 0, selection: Selection::default(), failures: 0, keep: None }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -58,13 +58,13 @@ pub(super) fn merge(
     Ok(())
 }
 
-/// For a group that has the saved counts.
+/// Corrects the counts of a group that has the saved ones.
 fn recount(live: &mut Stream, name: &GroupName, source: &Source<'_>, blobs: &dyn Blobs) -> BlobResult<()> {
     live.last_id = live.last_id.max(source.stream.last_id);
     live.recount_after_merge(name, &source.progress, blobs)
 }
 
-/// `None` if the live group stays as it is.
+/// Returns the group that results from the saved one and the live one. `None` if the live group stays as it is.
 fn restore(
     live: &mut Stream,
     name: &GroupName,
@@ -84,13 +84,13 @@ fn restore(
         .as_ref()
         .zip(saved.policy.as_ref())
         .is_some_and(|(own, saved)| own.options != saved.options);
-    let base = if takes_cursor { saved } else { own };
+    let chosen = if takes_cursor { saved } else { own };
     let mut group =
-        Group { policy: own.policy.clone().or_else(|| saved.policy.clone()), ..Group::clone(base) };
+        Group { policy: own.policy.clone().or_else(|| saved.policy.clone()), ..Group::clone(chosen) };
     for (_, consumer) in own.consumers.iter() {
         group.consumers.find_or_create(&consumer.name, consumer.seen_time);
     }
-    let changes_order = group.order() != base.order();
+    let changes_order = group.order() != chosen.order();
     if changes_order {
         group.pending.clear_order_keys();
     }

@@ -43,7 +43,7 @@ pub(super) struct Transfer<'a> {
     pub message_id: MessageId,
 }
 
-/// `None` unless this node leads the shard that sends the message.
+/// Returns the replica that sends the message, if it leads on this node.
 pub(super) fn sender(shards: &Shards, message_id: MessageId) -> Option<Arc<Replica>> {
     shards.host.led_replicas().into_iter().find(|replica| replica.shard() == message_id.shard_pair.from)
 }
@@ -88,7 +88,7 @@ impl Transfer<'_> {
             && stays()
     }
 
-    /// `Nil` if the stream has to be copied.
+    /// Moves a stream together with its files. `Nil` if the stream has to be copied.
     async fn share(self, stream: &LeavingStream) -> Result<Outcome, Unavailable> {
         let Self { shards, message_id, .. } = self;
         let is_shared = self.may_share(stream.kind(), stream.entry_bytes())
@@ -100,7 +100,7 @@ impl Transfer<'_> {
             return Ok(Outcome::Nil);
         };
         shards.announce_version(message_id.shard_pair.to).await;
-        let attempt = match shards.transfer(OutboxCommand::StageStream { message_id, records }).await? {
+        let attempt = match shards.transfer(OutboxCommand::AttachStream { message_id, records }).await? {
             Outcome::Integer(attempt) => attempt.unsigned_abs(),
             other => return Ok(other),
         };
@@ -126,7 +126,7 @@ impl Transfer<'_> {
         let ShardPair { from, to } = self.message_id.shard_pair;
         let raft = &self.cluster.raft;
         if node == self.cluster.id() {
-            return raft.replica(to)?.link_staged(from, attempt).await.then_some(());
+            return raft.replica(to)?.link_provisional(from, attempt).await.then_some(());
         }
         let cluster_id = self.shards.topology().cluster_id()?.to_be_bytes().to_vec().into();
         let hello = Some(wire::Hello { from_node: self.cluster.id().get(), to_node: node.get(), cluster_id });
@@ -181,7 +181,8 @@ impl Transfer<'_> {
         Err(Unavailable::OutcomeUnknown)
     }
 
-    /// The entries are expected to compress as well as those on this node.
+    /// Returns the rejection if a copy would not fit on the receiver's disks. The entries are expected to compress as well as those
+    /// on this node.
     async fn lack_of_space_for_copy(self, entry_bytes: u64) -> Option<Rejection> {
         if entry_bytes < CHECKED_BYTES_MIN {
             return None;
