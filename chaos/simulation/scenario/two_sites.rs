@@ -147,7 +147,7 @@ async fn follow(sites: &SimulatedSites<'_>, stage: &Cell<Stage>) -> ScenarioResu
         }
         let is_killed = stage.get() == Stage::Faults && rand::random_ratio(1, 5);
         let limit = if is_killed { Duration::from_millis(rand::random_range(0..400)) } else { TIMEOUT };
-        let copied = match timeout(limit, follower.step(sites)).await {
+        let copied = match timeout(limit, sites.step(&mut follower)).await {
             Ok(Ok(copied)) => copied,
             Ok(Err(Failure::Point(PointError::Mismatch))) => {
                 return Err("the edits do not fit the copy".to_owned());
@@ -171,7 +171,7 @@ async fn follow(sites: &SimulatedSites<'_>, stage: &Cell<Stage>) -> ScenarioResu
         let is_last = sites.has_writes_in_transit.get() || began.elapsed() > SEARCH_FOR;
         if stage.get() == Stage::Repaired && is_verified && is_last {
             sites.withholds_commits.set(true);
-            let _ = follower.step(sites).await;
+            let _ = sites.step(&mut follower).await;
             return ledger::check_order(SECOND_SITE + 1, &sites.bounds_at(copied.time)).await;
         }
     }

@@ -2,11 +2,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use rivermark_standby::messages::{Point, open_reply};
-use rivermark_standby::{CopyState, Registration, Site, Sites};
+use rivermark_standby::{
+    self as standby, Copied, Facts, Failure, Follower, Mode, Session, Site, Sites, Start,
+};
 use rivermark_tests::Reply;
 use rivermark_types::UnixMillis;
 use tokio::time::sleep;
@@ -16,12 +19,11 @@ use crate::clients::connect;
 use crate::cluster::SECOND_SITE;
 use crate::scenario::client::RETRY_PAUSE;
 use crate::scenario::ledger::Ledger;
-use crate::scenario::standby::{field, integer};
 
 pub(super) struct SimulatedSites<'a> {
     source_nodes: u64,
     ledger: &'a Ledger,
-    registration: Cell<Option<Registration>>,
+    session: RefCell<Option<Rc<Session>>>,
     /// The time of each point, and how many of the ledger's ordered writes it may have.
     points: RefCell<Vec<(UnixMillis, RangeInclusive<u64>)>>,
     /// At the last point.
@@ -31,8 +33,14 @@ pub(super) struct SimulatedSites<'a> {
 
 impl<'a> SimulatedSites<'a> {
     pub fn new(source_nodes: u64, ledger: &'a Ledger) -> Self {
-        let (registration, points, has_writes_in_transit, withholds_commits) = Default::default();
-        Self { source_nodes, ledger, registration, points, has_writes_in_transit, withholds_commits }
+        Self {
+            source_nodes,
+            ledger,
+            session: RefCell::default(),
+            points: RefCell::default(),
+            has_writes_in_transit: Cell::new(false),
+            withholds_commits: Cell::new(false),
+        }
     }
 
     /// Wrong clocks can give several points the same time.
@@ -41,7 +49,31 @@ impl<'a> SimulatedSites<'a> {
     }
 
     pub fn forget_registration(&self) {
-        self.registration.set(None);
+        self.session.take();
+    }
+
+    /// Copies a point, in a new session if there is none. No fault of this scenario loses acknowledged writes.
+    pub async fn step(&self, follower: &mut Follower) -> Result<Copied, Failure<anyhow::Error>> {
+        let known = self.session.borrow().clone();
+        let session = match known {
+            Some(session) => session,
+            None => Rc::new(self.begin_session().await?),
+        };
+        self.session.replace(Some(Rc::clone(&session)));
+        let result = follower.step(self, &session).await;
+        assert!(!matches!(result, Err(Failure::Loss(_))), "the source has lost nothing: {result:?}");
+        result
+    }
+
+    async fn begin_session(&self) -> Result<Session, Failure<anyhow::Error>> {
+        let facts = Facts::read(self, None).await?;
+        let start = facts.decide(Mode::Follow).expect("the source has lost nothing");
+        let session = Session::new(&facts, start, "east:6379".to_owned(), String::new());
+        if start == Start::SaveFirst {
+            session.report_incomplete(self).await?;
+            session.accept_losses(self).await?;
+        }
+        Ok(session)
     }
 
     async fn ask(&self, site: Site, words: &[impl AsRef<[u8]>]) -> Result<Reply> {
@@ -51,30 +83,28 @@ impl<'a> SimulatedSites<'a> {
         };
         let reply = async { connect(node).await?.command(words).await }.await;
         if !reply.as_ref().is_ok_and(|reply| !reply.is_error()) {
+            // A request of a killed follower has arrived late. The real follower exits, and is started again.
+            if format!("{reply:?}").contains("NOTFOLLOWER") {
+                self.forget_registration();
+            }
             sleep(RETRY_PAUSE).await;
             bail!("{reply:?}");
         }
         Ok(reply?)
-    }
-
-    async fn info<const N: usize>(&self, names: [&str; N]) -> Result<[Reply; N]> {
-        let info = self.ask(Site::Standby, &["XSTANDBY", "INFO"]).await?;
-        Ok(names.map(|name| field(&info, name).expect("the field exists").clone()))
     }
 }
 
 impl Sites for SimulatedSites<'_> {
     type Error = anyhow::Error;
 
-    async fn send(&self, site: Site, mut arguments: Vec<Bytes>) -> Result<Bytes> {
-        let subcommand = arguments[0].clone();
+    async fn send(&self, site: Site, command: Vec<Bytes>) -> Result<standby::Reply> {
+        let subcommand = &command[1];
         ensure!(subcommand != "COMMIT" || !self.withholds_commits.get(), "the follower is killed");
         let acknowledged = self.ledger.acknowledged.get();
-        arguments.insert(0, "XSTANDBY".into());
-        let Reply::Bulk(reply) = self.ask(site, &arguments).await? else { bail!("the reply is no string") };
-        let reply = Bytes::from(reply);
+        let reply = plain(self.ask(site, &command).await?);
         if subcommand == "POINT"
-            && let Ok(point) = open_reply::<Point>(&reply).context("the reply is damaged")?
+            && let standby::Reply::String(sealed) = &reply
+            && let Ok(point) = open_reply::<Point>(sealed).context("the reply is damaged")?
             && point.id != 0
         {
             self.points.borrow_mut().push((point.time, acknowledged..=self.ledger.acknowledged.get() + 1));
@@ -82,31 +112,13 @@ impl Sites for SimulatedSites<'_> {
         }
         Ok(reply)
     }
+}
 
-    async fn register(&self, is_new: bool) -> Result<Registration> {
-        if is_new {
-            self.forget_registration();
-        }
-        if let Some(registration) = self.registration.get() {
-            return Ok(registration);
-        }
-        let follower = rand::random_range(1..=i64::MAX as u64);
-        let [seen] = self.info(["epoch"]).await?;
-        let (id, seen) = (follower.to_string(), integer(&seen).to_string());
-        let epoch =
-            self.ask(Site::Standby, &["XSTANDBY", "FOLLOW", &id, &seen, "east:6379", "id", "", "v1"]).await?;
-        let registration = Registration { follower, epoch: integer(&epoch) as u64 };
-        self.registration.set(Some(registration));
-        Ok(registration)
-    }
-
-    async fn copy_state(&self) -> Result<CopyState> {
-        let [point, complete_at] = self.info(["point", "complete-at"]).await?;
-        Ok(CopyState { point: integer(&point) as u64, is_complete: !complete_at.is_null() })
-    }
-
-    /// No fault of this scenario loses acknowledged writes.
-    async fn verify_source(&self, _: &[u8]) -> Result<()> {
-        Ok(())
+fn plain(reply: Reply) -> standby::Reply {
+    match reply {
+        Reply::Integer(number) => standby::Reply::Integer(number),
+        Reply::Bulk(bytes) => standby::Reply::String(bytes.into()),
+        Reply::Array(items) => standby::Reply::List(items.into_iter().map(plain).collect()),
+        other => other.text().map_or(standby::Reply::Null, |text| standby::Reply::String(text.into())),
     }
 }

@@ -63,11 +63,6 @@ impl<'a> Pages<'a> {
         Self { count_max, ..self }
     }
 
-    pub fn skip_to(&mut self, id: EntryId) {
-        self.rest =
-            self.rest.take().map(|rest| id.max(*rest.start())..=*rest.end()).filter(|it| !it.is_empty());
-    }
-
     fn next_request(&mut self, order: Order) -> Option<PageRequest> {
         let bytes = self.job.page_bytes();
         let count = (bytes / self.entry_bytes.max(1)).clamp(1, self.count_max);
@@ -99,7 +94,7 @@ impl<'a> Pages<'a> {
         let request = self.for_source(&request).await?;
         let permit = self.job.reserve_entry_bytes(request.count * self.entry_bytes).await;
         let page = self.job.source.page(self.key, &request).await?;
-        (_, self.rest) = split(&request.span, request.order, &[&page]);
+        self.rest = split(&request.span, request.order, &[&page]).1;
         self.adapt_to(&page.entries).await;
         Ok(Some((page.entries, permit)))
     }
@@ -115,8 +110,8 @@ impl<'a> Pages<'a> {
             job.source.page(key, &source_request),
             job.target_pager.page(&job.target, key, &request)
         )?;
-        let covered;
-        (covered, self.rest) = split(&request.span, order, &[&source, &target]);
+        let (covered, rest) = split(&request.span, order, &[&source, &target]);
+        self.rest = rest;
         self.adapt_to(&source.entries).await;
         job.progress.count_entries(source.entries.len(), total_bytes(&source.entries));
         Ok(Some(mismatch(&source.entries, &target.entries, &covered)))
@@ -169,17 +164,6 @@ fn mismatch(source: &[Entry], target: &[Entry], covered: &Span) -> Mismatch {
     found
 }
 
-/// Whether the target has all of the source's entries up to an id.
-pub(crate) async fn are_copied(job: &Job<'_>, key: &Key, source: &Stream, last: EntryId) -> Result<bool> {
-    let mut pages = Pages::new(job, key, source, EntryId::MIN..=last);
-    while let Some(mismatch) = pages.compare(Order::OldestFirst).await? {
-        if !mismatch.missing.is_empty() || !mismatch.unequal.is_empty() {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
@@ -212,8 +196,8 @@ mod tests {
                     let count = random.random_range(1..8);
                     Page { is_last: page.len() < count, entries: page.into_iter().take(count).collect() }
                 });
-                let covered;
-                (covered, rest) = split(&span, order, &[&source, &target]);
+                let (covered, uncovered) = split(&span, order, &[&source, &target]);
+                rest = uncovered;
                 let page = mismatch(&source.entries, &target.entries, &covered);
                 assert!(page.only_at_target.iter().all(|id| rows[id.ms as usize][0] == 0));
                 found.extend([page.only_at_target, page.missing, page.unequal].concat());

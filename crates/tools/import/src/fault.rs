@@ -3,6 +3,7 @@
 use std::fmt;
 
 use redis::{ServerError, Value};
+use rivermark_standby::{Failure, Loss, Malformed};
 
 pub(crate) type Result<T> = std::result::Result<T, Fault>;
 
@@ -14,15 +15,6 @@ pub(crate) enum Fault {
     /// A stream or group changed between two requests. That stream is retried.
     #[error("{0}")]
     ConcurrentChange(String),
-    /// A follower may have read another stream than the one that it is copying. The next pass handles the key.
-    #[error("the stream was renamed or replaced at the source")]
-    Replaced,
-    /// A follower cannot add transferred jobs to this key until it has renamed or replaced the standby's stream too.
-    #[error("its jobs may have moved to {0}, which was renamed or replaced at the source")]
-    DestinationReplaced(String),
-    /// A follower's write could remove a job that the standby does not have in its new stream yet. The key is copied again later.
-    #[error("{0}")]
-    Postponed(String),
     /// The entry is left behind.
     #[error("an entry is too large for the target")]
     TooLarge,
@@ -120,7 +112,39 @@ impl Fault {
     }
 }
 
-/// The first error among replies, including those inside the reply of an EXEC.
+impl From<Malformed> for Fault {
+    fn from(Malformed(expected): Malformed) -> Self {
+        Self::Malformed(expected)
+    }
+}
+
+impl From<Failure<Self>> for Fault {
+    fn from(failure: Failure<Self>) -> Self {
+        match failure {
+            Failure::Site(fault) => fault,
+            Failure::Malformed(malformed) => malformed.into(),
+            Failure::Loss(loss) => Self::Stopped(describe_loss(loss)),
+            Failure::Point(error) => Self::Unavailable(error.to_string()),
+            Failure::Damaged => Self::Unavailable("a reply was damaged on its way".to_owned()),
+            Failure::ForeignPoint => {
+                Self::Unavailable("another cluster has answered at the source's address".to_owned())
+            }
+            Failure::NoRoomForFirstPoint { .. } => {
+                Self::Stopped("the standby lacks the room for its first point".to_owned())
+            }
+        }
+    }
+}
+
+/// Says why a standby's follower stops after a loss, and what to do.
+pub(crate) fn describe_loss(loss: Loss) -> String {
+    format!(
+        "the source may have lost data: {loss}. The standby keeps its copy. To use the copy, run `rivermark promote` there. \
+         To follow the source as it is now, run the import once with --resync"
+    )
+}
+
+/// Returns the first error among replies, including those inside the reply of an EXEC.
 pub(crate) fn first_error(replies: &[Value]) -> Option<&ServerError> {
     let mut flat = replies.iter().flat_map(|reply| match reply {
         Value::Array(items) => items,

@@ -2,10 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use rivermark_types::EntryId;
 use tokio::try_join;
 
-use crate::fault::{Fault, Result};
+use crate::fault::Result;
 use crate::job::group_tasks::concurrently;
 use crate::job::{Job, Writer};
 use crate::model::{Group, GroupDetails, Key, Name, Summary};
@@ -25,13 +24,6 @@ pub(crate) struct GroupComparison {
     pub difference: Option<String>,
     /// Pending entries that the target cannot have, because it does not have the entries themselves.
     pub orphans: u64,
-}
-
-/// What an update does with the target's pending entries beyond the source's cursor.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Ahead {
-    Copy,
-    Keep,
 }
 
 impl Groups<'_> {
@@ -67,29 +59,10 @@ impl Groups<'_> {
 
     /// Updates the groups whose summaries differ, or `all`. Returns a fingerprint of what it read at the source.
     pub async fn copy(&self, writer: &Writer<'_>, all: bool) -> Result<u64> {
-        self.update(writer, all, Ahead::Copy).await
-    }
-
-    /// For a standby that still has the groups' old filters, which may reject a job that becomes undelivered again.
-    pub async fn copy_keeping_jobs_ahead(&self, writer: &Writer<'_>) -> Result<()> {
-        self.update(writer, true, Ahead::Keep).await.map(drop)
-    }
-
-    async fn update(&self, writer: &Writer<'_>, all: bool, ahead: Ahead) -> Result<u64> {
         let Self { job, key, .. } = self;
-        let copy = async |name: &Name, mut source: GroupDetails, target: GroupDetails| {
+        let copy = async |name: &Name, source: GroupDetails, target: GroupDetails| {
             let wanted = &self.source.groups[name];
             let present = self.target.groups.get(name);
-            // Without pending entries, the summary has shown at one moment that all jobs up to the cursor are finished.
-            let is_finished =
-                wanted.pending == 0 && target.pending.keys().next_back() <= Some(&wanted.cursor);
-            if job.arguments.standby && !is_finished {
-                Box::pin(self.align_with_cursor(name, &mut source, &target)).await?;
-            }
-            if ahead == Ahead::Keep {
-                let jobs = target.pending.iter().filter(|(id, _)| **id > wanted.cursor);
-                source.pending.extend(jobs.map(|(id, pending)| (*id, pending.clone())));
-            }
             let policy = queues::policy_command(job, key, self.source, name);
             let transactions =
                 plan::group(key, name, (wanted, &source), (present, &target), policy, job.target.ahead_ms());
@@ -100,38 +73,6 @@ impl Groups<'_> {
             Ok(fingerprint(&(&source.consumers, pending.collect::<Vec<_>>())))
         };
         Ok(fingerprint(&self.each(|group, copy| all || copy != Some(group), copy).await?))
-    }
-
-    /// The source's pending entries were read later than its cursor. A standby may be promoted with both, so they must fit together.
-    async fn align_with_cursor(
-        &self,
-        name: &Name,
-        source: &mut GroupDetails,
-        target: &GroupDetails,
-    ) -> Result<()> {
-        let Self { job, key, .. } = self;
-        let cursor = self.source.groups[name].cursor;
-        let is_ahead = source.pending.keys().next_back() > Some(&cursor);
-        if is_ahead && job.source.has_cursor_moved(key, name, cursor).await? {
-            source.pending.retain(|id, _| *id <= cursor || target.pending.contains_key(id));
-        }
-        let first_acknowledged = target.pending.keys().find(|id| !source.pending.contains_key(id)).copied();
-        let first_undelivered =
-            self.target.groups.get(name).map_or(EntryId::MIN, |copy| copy.cursor).successor();
-        let first_finished = first_acknowledged.into_iter().chain(first_undelivered).min();
-        // The standby gets trimmed jobs as they are when it trims, so those can be beyond the cursor.
-        let last = target.pending.keys().next_back().map_or(cursor, |id| cursor.max(*id));
-        let Some(first) = first_finished.filter(|first| *first <= last) else { return Ok(()) };
-        let (later_cursor, mut later) = job.source.reread_group(key, name, first..=last).await?;
-        later.pending.retain(|id, _| *id <= cursor || target.pending.contains_key(id));
-        if later_cursor < cursor {
-            return Err(Fault::ConcurrentChange(format!("group {name} keeps going back at the source")));
-        }
-        source.consumers.extend(later.consumers);
-        for (id, pending) in later.pending {
-            source.pending.entry(id).or_insert(pending);
-        }
-        Ok(())
     }
 
     /// A group whose consumers have acknowledged entries at the target that are still pending at the source.

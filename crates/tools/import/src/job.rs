@@ -1,8 +1,8 @@
 //! The shared state of an import: both sides, the limits on work in flight, and the retry logic.
 
-pub(crate) mod follower;
 pub(crate) mod group_tasks;
 pub(crate) mod saved;
+mod sites;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,13 +10,11 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use redis::Cmd;
-use rivermark_types::StreamIdentity;
-use tokio::sync::{Mutex, OnceCell, RwLockReadGuard, Semaphore, SemaphorePermit};
+use rivermark_standby::{Role, RoleInfo, Session, Site};
+use tokio::sync::{Mutex, OnceCell, Semaphore, SemaphorePermit};
 
-use self::follower::{Follower, Role, RoleInfo};
 use self::saved::SavedFiles;
 use crate::arguments::ImportArguments;
 use crate::databases::Databases;
@@ -40,7 +38,6 @@ const FIRST_SUMMARY_BYTES: usize = ENTRY_BYTES_IN_FLIGHT / 16;
 /// A large group takes 1/64 of this limit, so that several are read concurrently.
 const PENDING_IN_FLIGHT: u32 = 64 * 1024;
 const GROUP_WEIGHTS: RangeInclusive<u64> = 32..=1024;
-const DELAYED_BATCHES_IN_FLIGHT: usize = 64;
 /// The maximum number of attempts for a stream that changes concurrently.
 const ATTEMPTS: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -61,14 +58,14 @@ pub(crate) struct Job<'a> {
     pub copied: Cell<u64>,
     pub queues: QueueState,
     /// Set once this run follows for a standby.
-    pub follower: std::cell::OnceCell<Follower>,
+    pub session: std::cell::OnceCell<Session>,
     /// Whether `--check` compares a standby, whose streams are meant to be suspended.
     pub checks_standby: bool,
     pub saved: SavedFiles,
     pub transactions: Transactions,
+    /// The numbers of the connections on which a follower has a long request in flight.
+    busy_connections: RefCell<BTreeSet<u16>>,
     pending: Semaphore,
-    kept_jobs: Semaphore,
-    delayed_batches: [Semaphore; 2],
     entry_bytes: Semaphore,
     target_bytes: Semaphore,
     summary_bytes: Semaphore,
@@ -88,8 +85,6 @@ pub(crate) struct QueueState {
     pub suspended: RefCell<BTreeMap<Key, bool>>,
     /// Why the target does not suspend a stream.
     pub refusals: RefCell<BTreeMap<Key, String>>,
-    /// The streams in which a follower's current pass has found that the standby's filters may skip jobs.
-    pub skipping_jobs: RefCell<BTreeSet<Key>>,
     /// The notes that it has printed.
     pub notes: RefCell<BTreeSet<String>>,
 }
@@ -100,53 +95,32 @@ impl QueueState {
     }
 }
 
-/// Orders a follower's writes to one stream after those to others.
-pub(crate) trait WriteBarrier {
-    /// Returns once the standby has the jobs that have left the stream for another one.
-    fn wait(&self) -> LocalBoxFuture<'_, Result<()>>;
-
-    /// Keeps other tasks from writing to the stream. Fails if one has done so since the barrier was created.
-    fn lock(&self) -> Result<RwLockReadGuard<'_, u64>>;
-}
-
 /// Writes to one stream at the target, based on what was read from the source in one epoch.
 pub(crate) struct Writer<'a> {
     pub job: &'a Job<'a>,
     pub key: &'a Key,
     pub epoch: Epoch,
-    /// Set if a follower copies a stream. It then writes only what it has read from that stream, and gives the copy this identity.
-    pub identity: Option<StreamIdentity>,
-    pub barrier: Option<&'a dyn WriteBarrier>,
 }
 
 impl<'a> Writer<'a> {
     pub fn new(job: &'a Job<'a>, key: &'a Key) -> Self {
-        Self { job, key, epoch: job.source.epoch(), identity: None, barrier: None }
+        Self { job, key, epoch: job.source.epoch() }
     }
 
-    pub fn of_stream(job: &'a Job<'a>, key: &'a Key, identity: StreamIdentity) -> Self {
-        Self { identity: Some(identity), ..Self::new(job, key) }
-    }
-
-    /// Fails if the source is in a new generation, because the data that was read may reflect a loss.
+    /// Fails if the source may have lost data since the writer was created, because what was read may reflect that.
     pub async fn verify(&self) -> Result<Epoch> {
+        if let Some(session) = self.job.session.get() {
+            Box::pin(session.verify_source(self.job)).await?;
+            return Ok(self.epoch);
+        }
         let now = self.job.source.verified_epoch().await?;
-        self.job.ensure_standby_may_follow()?;
         if now.generation != self.epoch.generation {
             return Err(Fault::ConcurrentChange(format!(
                 "the source keeps changing: {}",
                 self.job.source.last_event()
             )));
         }
-        if let Some((live, identity)) = self.job.source.live().zip(self.identity) {
-            live.ensure_not_replaced(self.key, identity).await?;
-        }
-        drop(self.lock()?);
         Ok(now)
-    }
-
-    fn lock(&self) -> Result<Option<RwLockReadGuard<'_, u64>>> {
-        self.barrier.map(WriteBarrier::lock).transpose()
     }
 
     /// Applies all commands or none. Every write reaches the target through a writer.
@@ -155,24 +129,10 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         self.verify().await?;
-        if let Some(barrier) = self.barrier {
-            barrier.wait().await?;
-        }
         self.commit(commands).await
     }
 
-    /// Does not wait at the barrier. For commands that remove no job, or that follow a report of an incomplete copy.
-    pub async fn apply_now(&self, commands: Vec<Cmd>) -> Result<()> {
-        self.verify().await?;
-        self.commit(commands).await
-    }
-
-    /// For a stream that has turned out to be a copy of the source's, and may need no other write.
-    pub async fn store_identity(&self) -> Result<()> {
-        self.apply_now(Vec::new()).await
-    }
-
-    /// Only for a follower. Does nothing if the key is missing, as it is after an attempt whose reply was lost.
+    /// Renames a key of a standby. Does nothing if the key is missing, as it is after an attempt whose reply was lost.
     /// Unlike other writes, it does not contact the source, so the caller must have checked that the source has lost no data.
     pub async fn rename(&self, to: &Key) -> Result<()> {
         let rename = self.key.command("XSTANDBY RENAME").arg(&to.name.0).arg(self.import_id().await?).take();
@@ -183,10 +143,7 @@ impl<'a> Writer<'a> {
     }
 
     async fn commit(&self, mut commands: Vec<Cmd>) -> Result<()> {
-        let _guard = self.lock()?;
         let Self { job, key, .. } = *self;
-        // Any write may be the one that creates the stream.
-        commands.extend(self.identity.map(|it| key.command("XIMPORT IDENTITY").arg(it.to_string()).take()));
         let import = self.import_id().await?;
         if let Some(id) = import {
             commands.insert(0, key.command("XIMPORT WRITE").arg(id).take());
@@ -194,11 +151,11 @@ impl<'a> Writer<'a> {
         Box::pin(job.transactions.apply(&job.target, key, commands, import.is_some())).await
     }
 
-    /// The id for XIMPORT WRITE. Without that command, a standby refuses a write, and a suspended stream guards against it.
+    /// Returns the id for XIMPORT WRITE. Without that command, a standby refuses a write, and a suspended stream guards against it.
     async fn import_id(&self) -> Result<Option<u64>> {
         let Self { job, key, .. } = *self;
-        match job.follower.get().zip(job.source.live()) {
-            Some((follower, live)) => follower.id_for_write(&job.target, live.stamps()).await.map(Some),
+        match job.session.get() {
+            Some(session) => Ok(Some(Box::pin(session.id_for_write(job)).await?)),
             None => Ok((job.queues.is_suspended(key) && job.target.knows_standbys()).then_some(0)),
         }
     }
@@ -222,14 +179,11 @@ impl<'a> Job<'a> {
             Err(error) if arguments.dry_run => (Vec::new(), Some(error)),
             Err(error) => return Err(error),
         };
-        let checks_standby = arguments.check.is_some()
-            && target.knows_standbys()
-            && RoleInfo::read(&target).await.is_ok_and(|it| it.role == Role::Standby);
-        Ok(Self {
+        let mut job = Self {
             arguments,
             source,
-            follower: std::cell::OnceCell::new(),
-            checks_standby,
+            session: std::cell::OnceCell::new(),
+            checks_standby: false,
             saved,
             target_pager: Pager::new(&target),
             target,
@@ -240,23 +194,19 @@ impl<'a> Job<'a> {
             queues: QueueState::default(),
             transactions: Transactions::new(range_starts),
             pending: Semaphore::new(PENDING_IN_FLIGHT as usize),
-            kept_jobs: Semaphore::new(PENDING_IN_FLIGHT as usize),
-            delayed_batches: [DELAYED_BATCHES_IN_FLIGHT; 2].map(Semaphore::new),
+            busy_connections: RefCell::default(),
             entry_bytes: Semaphore::new(bytes_in_flight(arguments)),
             target_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
             summary_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
             summary_queue: Mutex::new(()),
             summary_estimate: Cell::new(FIRST_SUMMARY_BYTES),
             next_read_at: Cell::new(Instant::now()),
-        })
-    }
-
-    /// Nobody watches a standby's follower, and the copy may be all that is left. So any loss stops it.
-    pub fn ensure_standby_may_follow(&self) -> Result<()> {
-        if self.arguments.standby && self.source.epoch().generation > 0 {
-            return Err(Fault::Stopped(describe_loss(&self.source.last_event())));
+        };
+        if arguments.check.is_some() && job.target.knows_standbys() {
+            let info = RoleInfo::read(&job, Site::Standby).await;
+            job.checks_standby = info.is_ok_and(|it| it.role == Role::Standby);
         }
-        Ok(())
+        Ok(job)
     }
 
     /// Reads a stream of the source. Streams with large entries are read few at a time.
@@ -277,17 +227,6 @@ impl<'a> Job<'a> {
     /// Acquires a permit for the memory of a group with this many pending entries.
     pub async fn reserve_for_group(&self, pending: u64) -> SemaphorePermit<'_> {
         self.pending.acquire_many(group_weight(pending)).await.expect("the semaphore is never closed")
-    }
-
-    /// Like [`Self::reserve_for_group`], for work that a [`WriteBarrier`] waits for. The waiting tasks may hold all of those permits.
-    pub async fn reserve_for_kept_jobs(&self, pending: u64) -> SemaphorePermit<'_> {
-        self.kept_jobs.acquire_many(group_weight(pending)).await.expect("the semaphore is never closed")
-    }
-
-    /// Acquires a permit for a batch of delayed entries. Its holder may acquire any other permit. Writers with a [`WriteBarrier`] wait for
-    /// those without one, so each kind has its own permits.
-    pub async fn reserve_for_delayed(&self, has_barrier: bool) -> SemaphorePermit<'_> {
-        self.delayed_batches[usize::from(has_barrier)].acquire().await.expect("the semaphore is never closed")
     }
 
     /// The target size of a page of entries.
@@ -389,8 +328,8 @@ impl<'a> Job<'a> {
             note(&format!("Retrying: {fault}"));
             *outage = Outage { since: Some(Instant::now()), work_done };
         }
-        if let Some(follower) = self.follower.get() {
-            follower.note_outage(fault.to_string()).await;
+        if let Some(session) = self.session.get() {
+            session.note_outage(fault.to_string()).await;
         }
         if let Some(live) = &self.source.live() {
             Box::pin(live.reconnect()).await;
@@ -422,13 +361,6 @@ pub(crate) fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>, noun: &st
         job.source.last_event(),
         counted(lost.len() as u64, noun),
         abbreviate(lost)
-    )
-}
-
-pub(crate) fn describe_loss(event: &str) -> String {
-    format!(
-        "the source may have lost data: {event}. The standby keeps its copy. To use the copy, run `rivermark promote` there. \
-         To follow the source as it is now, run the import once with --resync"
     )
 }
 

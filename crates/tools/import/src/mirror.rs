@@ -2,7 +2,6 @@
 //!
 //! A stream is changed only if this run created it or verified that it is an earlier copy of the source's, and only
 //! while no other client changes it. When the source starts a new generation, each stream must be verified again.
-//! A standby has no other clients, so [`Mirror::overwrite`] needs none of these checks.
 
 pub(crate) mod saving;
 
@@ -31,37 +30,35 @@ pub(crate) enum Pass {
     Quick,
     /// Reads all pending entries, and so also finds claims.
     Thorough,
-    /// Copies the stream again. A standby's stream is kept if it has the source's entries.
+    /// Copies the stream again.
     Replace,
 }
 
 /// The state of a stream that this run writes.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct OwnedStream {
+struct OwnedStream {
     /// No write of this run has gone beyond this id.
-    pub written: EntryId,
+    written: EntryId,
     /// `None` while an update is in flight, and after one that failed.
-    pub fingerprints: Option<Fingerprints>,
-    pub lacks_large_entries: bool,
+    fingerprints: Option<Fingerprints>,
+    lacks_large_entries: bool,
     /// The epoch in which the stream was last seen at the source.
-    pub epoch: Epoch,
-    pub deadline: Option<ApproxTime>,
-    /// A fingerprint of the retention and the filters that a follower has last read at the source.
-    pub removing_options: Option<u64>,
+    epoch: Epoch,
+    deadline: Option<ApproxTime>,
 }
 
 /// Fingerprints from the end of an update.
 #[derive(Clone, Copy)]
-pub(crate) struct Fingerprints {
-    pub source: u64,
+struct Fingerprints {
+    source: u64,
     target: u64,
     /// Only after a thorough pass.
     group_details: Option<u64>,
 }
 
 pub(crate) struct Mirror<'a> {
-    pub job: &'a Job<'a>,
-    pub owned: RefCell<BTreeMap<Key, OwnedStream>>,
+    job: &'a Job<'a>,
+    owned: RefCell<BTreeMap<Key, OwnedStream>>,
     left_alone: RefCell<BTreeMap<Key, Conflict>>,
     /// Streams for which the source has lost data that the target has.
     lost: RefCell<BTreeSet<Key>>,
@@ -106,7 +103,7 @@ impl<'a> Mirror<'a> {
         false
     }
 
-    pub fn update_owned<T>(&self, key: &Key, change: impl FnOnce(&mut OwnedStream) -> T) -> T {
+    fn update_owned<T>(&self, key: &Key, change: impl FnOnce(&mut OwnedStream) -> T) -> T {
         change(self.owned.borrow_mut().entry(key.clone()).or_default())
     }
 
@@ -181,27 +178,13 @@ impl<'a> Mirror<'a> {
         if Box::pin(suspension::prepare(&writer, &source.summary, unseen)).await? {
             target = read::stream(&job.target, key).await?;
         }
-        let copy_tables = async |before: &Summary| {
-            queues::copy(&writer, &source.summary, before, pass != Pass::Quick).await
-        };
-        let fingerprints = Box::pin(self.write(&writer, &source, target, pass, copy_tables)).await?;
+        let fingerprints = Box::pin(self.write(&writer, &source, target, pass)).await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         let Some(before) = unchanged else { return Ok(true) };
         match (before.group_details, fingerprints.group_details) {
             (Some(before), Some(now)) => Ok(before != now),
             _ => Ok(false),
         }
-    }
-
-    pub fn appender<'w>(
-        &self,
-        writer: &'w Writer<'w>,
-        source: &'w Stream,
-        copied: Option<EntryId>,
-    ) -> Appender<'w, impl Fn()> {
-        Appender::new(writer, source, copied, || {
-            self.update_owned(writer.key, |owned| owned.lacks_large_entries = true)
-        })
     }
 
     /// Mirrors the deletion of a stream at the source.
@@ -265,13 +248,12 @@ impl<'a> Mirror<'a> {
         Ok(is_new.then_some(Conflict::Unrelated))
     }
 
-    pub async fn write(
+    async fn write(
         &self,
         writer: &Writer<'_>,
         source: &Stream,
         target: Option<Stream>,
         pass: Pass,
-        copy_tables: impl AsyncFnOnce(&Summary) -> Result<()>,
     ) -> Result<Fingerprints> {
         let Writer { job, key, .. } = *writer;
         let mut target = self.write_entries(writer, source, target, pass).await?;
@@ -289,7 +271,7 @@ impl<'a> Mirror<'a> {
         writer.apply(properties).await?;
         let groups = Groups { job, key, source: &source.summary, target: &target.summary };
         let group_details = groups.copy(writer, pass != Pass::Quick).await?;
-        Box::pin(copy_tables(&target.summary)).await?;
+        Box::pin(queues::copy(writer, &source.summary, &target.summary, pass != Pass::Quick)).await?;
         // A claim can change the number of pending entries even if the summaries were equal.
         let has_group_details =
             source.summary.groups.values().any(|group| group.pending + group.consumers > 0);
@@ -318,7 +300,8 @@ impl<'a> Mirror<'a> {
             target
         } else {
             writer.apply(trim.into_iter().collect()).await?;
-            let mut appender = self.appender(writer, source, copied);
+            let on_too_large = || self.update_owned(key, |owned| owned.lacks_large_entries = true);
+            let mut appender = Appender::new(writer, source, copied, on_too_large);
             appender.add_entries().await?;
             if target.is_none() && appender.added.length > 0 {
                 return self.created(key, appender.added).await;
@@ -328,13 +311,6 @@ impl<'a> Mirror<'a> {
         let Some(target) = target else { return Box::pin(self.create_empty(writer, source)).await };
         if target.summary.last_id > wanted.last_id {
             return Err(concurrent_change(key));
-        }
-        if job.arguments.standby {
-            // Its deletions have preceded the new entries, unless XSETID or RESTORE has hidden them from the counters.
-            if target.summary.length > wanted.length {
-                return Box::pin(self.copy_deletions(writer, source, target)).await;
-            }
-            return Ok(target);
         }
         // The difference in length is the number of deleted entries, unless some were never copied.
         let is_partial = wanted.oldest.is_some_and(|oldest| oldest < job.arguments.since)
@@ -371,7 +347,7 @@ impl<'a> Mirror<'a> {
         self.reread(key).await
     }
 
-    pub async fn reread(&self, key: &Key) -> Result<Stream> {
+    async fn reread(&self, key: &Key) -> Result<Stream> {
         let written = self.update_owned(key, |owned| owned.written);
         let target = read::stream(&self.job.target, key).await?;
         target.filter(|target| target.summary.last_id <= written).ok_or_else(|| concurrent_change(key))

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::SystemTime;
 
 use redis::Value;
+use rivermark_standby::Reply;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 use rivermark_types::{EntryId, StreamIdentity, StreamUid};
 
@@ -316,6 +317,17 @@ fn is_text(reply: &Value, wanted: &str) -> bool {
         Value::SimpleString(text) => text == wanted,
         _ => false,
     }
+}
+
+/// Converts a reply for `rivermark_standby`.
+pub(crate) fn plain(reply: Value) -> Result<Reply> {
+    Ok(match reply {
+        Value::Nil => Reply::Null,
+        Value::Okay => Reply::String("OK".into()),
+        Value::Int(number) => Reply::Integer(number),
+        Value::Array(items) => Reply::List(items.into_iter().map(plain).collect::<Result<_>>()?),
+        other => Reply::String(bytes(other)?.into()),
+    })
 }
 
 pub(crate) fn list(reply: Value) -> Result<Vec<Value>> {

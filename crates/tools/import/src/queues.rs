@@ -18,7 +18,6 @@ use crate::paging::Span;
 use crate::progress::{counted, note};
 use crate::report::{Findings, Report};
 use crate::server::Server;
-use crate::source::changes::Position;
 use crate::{plan, read};
 
 pub(crate) const ALL: Span = EntryId::MIN..=EntryId::MAX;
@@ -145,10 +144,6 @@ async fn end_waits(writer: &Writer<'_>, name: &Name, group: &Group) -> Result<()
 
 /// `None` if the user may not list them.
 async fn target_defaults<'a>(job: &'a Job<'_>) -> Result<Option<&'a [DefaultPolicy]>> {
-    // A standby applies no defaults.
-    if job.arguments.standby {
-        return Ok(Some(&[]));
-    }
     Ok(job.queues.defaults.get_or_try_init(|| read::default_policies(&job.target)).await?.as_deref())
 }
 
@@ -239,7 +234,7 @@ pub(crate) async fn compare(
     Ok(())
 }
 
-/// A group keeps its trimmed and redriven jobs if its policy is removed, but only a standby gets those.
+/// Describes the trimmed and redriven jobs that a group has kept after its policy was removed. Only a standby gets those.
 async fn jobs_without_a_policy(job: &Job<'_>, key: &Key, source: &Summary) -> Result<Option<String>> {
     let is_left_behind = |row: &Row| row.target.is_empty() && kept::is_in_row(&row.source);
     for (name, _) in
@@ -312,17 +307,10 @@ fn describe(group: Option<&Name>) -> String {
 pub(crate) async fn report_waiting_dead_letters(job: &Job<'_>, report: &mut Report) -> anyhow::Result<()> {
     let Some(live) = job.source.live() else { return Ok(()) };
     job.with_retries(async || live.poll().await).await?;
-    if let Some(position) = live.position() {
-        report.failed.extend(waiting_dead_letters(job, &position));
-    }
-    Ok(())
-}
-
-/// The selected keys behind which dead letters wait at the source, each with the reason why it cannot be copied.
-pub(crate) fn waiting_dead_letters(job: &Job<'_>, source: &Position) -> Vec<(Key, String)> {
     let reason = "dead letters wait behind its value at the source: rename or delete that key";
-    let keys = source.blocking_values.iter().filter(|key| job.arguments.selects(&key.name.0));
-    keys.map(|key| (key.clone(), reason.to_owned())).collect()
+    let keys = live.blocking_values().into_iter().filter(|key| job.arguments.selects(&key.name.0));
+    report.failed.extend(keys.map(|key| (key, reason.to_owned())));
+    Ok(())
 }
 
 /// Names the source's default policies that the target lacks. They are not copied, because they would apply to its other streams too.

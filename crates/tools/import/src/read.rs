@@ -42,13 +42,6 @@ pub(crate) async fn length(server: &Server, key: &Key) -> Result<u64> {
     }
 }
 
-/// Only for a server that [knows standbys](Server::knows_standbys).
-pub(crate) async fn count_in(server: &Server, key: &Key, span: RangeInclusive<EntryId>) -> Result<u64> {
-    let mut command = key.command("XINFO COUNT");
-    command.arg(span.start().to_string()).arg(span.end().to_string());
-    count(server.query(key, command).await?)
-}
-
 /// Empty if the key is missing or holds another type. Leaves out how many entries each group has read.
 pub(crate) async fn groups(server: &Server, key: &Key) -> Result<BTreeMap<Name, Group>> {
     match server.query(key, key.command("XINFO GROUPS")).await {

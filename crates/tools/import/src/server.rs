@@ -453,7 +453,7 @@ impl Server {
             other => if_supported(other)?.map_or(Ok(Vec::new()), list)?,
         };
         let number = |reply| integer(reply)?.try_into().map_err(|_| Fault::Malformed("a slot or a port"));
-        let node = |reply| {
+        let node = |reply| -> Result<_> {
             let [host, port, id] = tuple(reply)?;
             Ok((announced(&text(host).unwrap_or_default(), number(port)?, &self.seed()), text(id)?))
         };

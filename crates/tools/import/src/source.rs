@@ -6,7 +6,6 @@ mod dump;
 mod live;
 mod loss_detector;
 mod replica;
-pub(crate) mod transfers;
 
 use std::fmt;
 
@@ -92,20 +91,6 @@ impl Source {
 
     pub async fn entry(&self, key: &Key, id: EntryId) -> Result<Option<Entry>> {
         self.end_entry(key, id..=id, Order::OldestFirst).await
-    }
-
-    /// A group's pending entries are read later than its cursor. If that has moved meanwhile, a standby must not get those beyond it:
-    /// after a promotion, they would overtake earlier entries of their keys, which the old cursor delivers again.
-    pub async fn has_cursor_moved(&self, key: &Key, name: &Name, cursor: EntryId) -> Result<bool> {
-        Ok(read::groups(self.cluster(), key).await?.get(name).map(|group| group.cursor) != Some(cursor))
-    }
-
-    /// Reads a group's cursor again, and then its pending entries in a span. A job that was missing from the first reading need not be
-    /// finished, because the group may just have been recreated. It is finished if this cursor has passed it, and it is missing again.
-    pub async fn reread_group(&self, key: &Key, name: &Name, span: Span) -> Result<(EntryId, GroupDetails)> {
-        let server = self.cluster();
-        let group = read::groups(server, key).await?.remove(name).unwrap_or_default();
-        Ok((group.cursor, read::group_details_in(server, key, name, &group, span).await?))
     }
 
     pub async fn group_details(&self, key: &Key, name: &Name, group: &Group) -> Result<GroupDetails> {

@@ -12,7 +12,6 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::sleep;
 
 use self::functions::Functions;
-use self::standby::POLL_INTERVAL;
 use crate::arguments::Depth;
 use crate::inventory::Inventory;
 use crate::job::{Job, ensure_nothing_lost};
@@ -30,6 +29,8 @@ use crate::{check, discover, queues, read, values};
 /// While following, the import sleeps as long as its last pass took, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The pause instead, if the source lists its changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// SCAN visits all keys of the source, so quick passes spend at most 1/N of their time on it.
 const SCAN_SHARE: u32 = 10;
 /// How long the source must stay unchanged after the last pass.
@@ -192,8 +193,8 @@ impl<'a> Import<'a> {
             let start = Instant::now();
             Ok((discover::streams(job).await?, start + start.elapsed() * SCAN_SHARE))
         };
-        let listed;
-        (listed, self.next_scan) = job.with_retries(timed).await?;
+        let (listed, next_scan) = job.with_retries(timed).await?;
+        self.next_scan = next_scan;
         self.values.scan().await?;
         self.functions.update(job).await?;
         // Streams that no longer exist at the source need one more visit.
@@ -262,8 +263,8 @@ impl<'a> Import<'a> {
         let mut listed = None;
         if let Some(live) = job.source.live() {
             job.with_retries(async || live.poll().await).await?;
-            listed = live.take_changes().map(|keys| keys.all);
-            let epoch = live.position().map(|position| position.topology_epoch);
+            listed = live.take_changes();
+            let epoch = live.topology_epoch();
             if std::mem::replace(&mut self.topology_epoch, epoch) != epoch {
                 self.functions.update(job).await?;
             }

@@ -9,7 +9,9 @@ use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::messages::{CommitRequest, Point, PointRequest};
-use crate::sites::{CopyState, Failure, Registration, Site, Sites, call};
+use crate::role::RoleInfo;
+use crate::session::{Registration, Session};
+use crate::sites::{Done, Failure, Site, Sites, call};
 use crate::transfer::Transfer;
 
 const POINT_INTERVAL: Duration = Duration::from_millis(200);
@@ -39,6 +41,20 @@ pub struct Copied {
     pub is_verified: bool,
 }
 
+/// What the standby has.
+#[derive(Clone, Copy, Debug)]
+struct CopyState {
+    /// Its point, or 0.
+    point: u64,
+    is_complete: bool,
+}
+
+impl CopyState {
+    fn was_copied_by_key(self) -> bool {
+        self.is_complete && self.point == 0
+    }
+}
+
 pub struct Follower {
     options: Options,
     /// What the standby has, as of this registration.
@@ -52,6 +68,7 @@ pub struct Follower {
     check_at: Instant,
     /// Where the regular comparison goes on.
     check_from: KeyPosition,
+    /// The size of the source's data at the last point that was taken.
     source_bytes: u64,
     /// The same at the last point that this follower has committed.
     copied_bytes: Option<u64>,
@@ -74,45 +91,61 @@ impl Follower {
         }
     }
 
-    /// The size of the source's data at the last point that was taken.
-    pub fn source_bytes(&self) -> u64 {
-        self.source_bytes
-    }
-
     /// Waits until the next point is due, and makes it the standby's copy. It may be called again after any failure.
     ///
     /// # Errors
     /// No point is known to be committed. The standby's last one is intact.
-    pub async fn step<S: Sites>(&mut self, sites: &S) -> Result<Copied, Failure<S::Error>> {
+    pub async fn step<S: Sites>(&mut self, sites: &S, session: &Session) -> Done<S, Copied> {
         // Before the wait, so that a migration or the old copy need not wait for what was staged in vain.
-        let (registration, state) = self.register(sites).await.map_err(Failure::Site)?;
+        let (registration, state) = self.register(sites, session).await?;
         sleep_until(self.next_point_at).await;
         let began = Instant::now();
-        let result = self.copy_point(sites, registration, state).await;
-        self.failures = if result.is_ok() { 0 } else { self.failures.saturating_add(1) };
-        self.must_compare |= matches!(result, Err(Failure::Point(PointError::Mismatch)));
-        if result.is_err() {
-            self.next_point_at =
-                began + (POINT_INTERVAL * self.failures.min(u8::MAX.into())).min(POINT_INTERVAL_MAX);
+        let failure = match self.copy_point(sites, session, registration, state).await {
+            Ok(copied) => {
+                self.failures = 0;
+                return Ok(copied);
+            }
+            Err(failure) => failure,
+        };
+        self.failures = self.failures.saturating_add(1);
+        self.next_point_at =
+            began + (POINT_INTERVAL * self.failures.min(u8::MAX.into())).min(POINT_INTERVAL_MAX);
+        match failure {
+            Failure::Point(PointError::Mismatch) => self.must_compare = true,
+            Failure::Point(PointError::Full) if state.was_copied_by_key() => {
+                // The new id frees what is staged, so that the old copy has its room again.
+                self.register(sites, session).await?;
+                return Err(Failure::NoRoomForFirstPoint { source_bytes: self.source_bytes });
+            }
+            Failure::Loss(_) => session.record_loss(sites).await?,
+            _ => {}
         }
-        result
+        Err(failure)
     }
 
-    async fn register<S: Sites>(&mut self, sites: &S) -> Result<(Registration, CopyState), S::Error> {
-        let registration = sites.register(std::mem::take(&mut self.needs_new_id)).await?;
-        let known = match self.known.take() {
-            Some(known) if known.0 == registration => known,
-            _ => (registration, sites.copy_state().await?),
+    async fn register<S: Sites>(
+        &mut self,
+        sites: &S,
+        session: &Session,
+    ) -> Done<S, (Registration, CopyState)> {
+        let registration = session.register(sites, std::mem::take(&mut self.needs_new_id)).await?;
+        let state = match self.known.take() {
+            Some((known, state)) if known == registration => state,
+            _ => {
+                let info = RoleInfo::read(sites, Site::Standby).await?;
+                CopyState { point: info.point, is_complete: info.complete_at.is_some() }
+            }
         };
-        Ok(*self.known.insert(known))
+        Ok(*self.known.insert((registration, state)))
     }
 
     async fn copy_point<S: Sites>(
         &mut self,
         sites: &S,
+        session: &Session,
         registration: Registration,
         state: CopyState,
-    ) -> Result<Copied, Failure<S::Error>> {
+    ) -> Done<S, Copied> {
         let selection = self.options.selection.clone();
         let base = if self.must_compare { 0 } else { state.point };
         let request = PointRequest {
@@ -127,7 +160,7 @@ impl Follower {
         let interval = Duration::from_micros(point.paused_us) * INTERVAL_IN_PAUSES;
         self.next_point_at = asked_at + interval.clamp(POINT_INTERVAL, POINT_INTERVAL_MAX);
         self.source_bytes = point.stored_bytes;
-        sites.verify_source(&point.cluster_id).await.map_err(Failure::Site)?;
+        session.verify_point(sites, &point.cluster_id).await?;
 
         let transfer = Transfer::new(sites, &selection, &point, registration.epoch, !state.is_complete);
         transfer.bytes_beyond_limits.set(bytes_beyond_limits(state, self.copied_bytes, point.stored_bytes));
@@ -146,7 +179,8 @@ impl Follower {
             staged: transfer.staged.take().into_iter().collect(),
         };
         call::<S, bool>(sites, (Site::Standby, "COMMIT"), &commit, &[]).await?;
-        (self.needs_new_id, self.must_compare) = (false, false);
+        self.needs_new_id = false;
+        self.must_compare = false;
         self.copied_bytes = Some(point.stored_bytes);
         self.known = Some((registration, CopyState { point: point.id, is_complete: true }));
 
@@ -167,7 +201,8 @@ impl Follower {
     }
 }
 
-/// A full standby must still get the deletions that free its memory. So a point may need as much as the source has shrunk by.
+/// Returns how many bytes of edits even a full standby takes. It must get the deletions that free its memory, so that is as much as the
+/// source has shrunk by.
 fn bytes_beyond_limits(state: CopyState, copied_bytes: Option<u64>, source_bytes: u64) -> u64 {
     match copied_bytes {
         Some(copied) => copied.saturating_sub(source_bytes).min(BYTES_BEYOND_LIMITS_MAX),
@@ -177,7 +212,7 @@ fn bytes_beyond_limits(state: CopyState, copied_bytes: Option<u64>, source_bytes
     }
 }
 
-/// While one shard takes long to copy, the others must not give up the point.
+/// Keeps the other shards from giving up the point while one takes long to copy.
 async fn keep<S: Sites>(sites: &S, request: PointRequest) -> Infallible {
     loop {
         sleep(KEEP_INTERVAL).await;

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::point::PointError;
 
+use crate::losses::Loss;
 use crate::messages::{open_reply, seal};
+use crate::reply::{Malformed, Reply};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Site {
@@ -12,45 +14,37 @@ pub enum Site {
     Standby,
 }
 
-/// The right to write to the standby, from XSTANDBY FOLLOW.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Registration {
-    pub follower: u64,
-    pub epoch: u64,
-}
-
-/// From the standby's XSTANDBY INFO.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CopyState {
-    /// 0 if it has none.
-    pub point: u64,
-    pub is_complete: bool,
-}
-
+/// Carries commands to any node of a site. An error reply is an error.
 #[expect(async_fn_in_trait, reason = "a follower runs on one thread")]
 pub trait Sites {
     type Error;
 
-    /// Sends XSTANDBY with these arguments, and returns the string in its reply.
-    async fn send(&self, site: Site, arguments: Vec<Bytes>) -> Result<Bytes, Self::Error>;
+    /// Sends a command, which begins with its name.
+    async fn send(&self, site: Site, command: Vec<Bytes>) -> Result<Reply, Self::Error>;
 
-    /// With `is_new`, the follower takes another id. The standby then drops what is staged, and refuses what is still on its way.
-    async fn register(&self, is_new: bool) -> Result<Registration, Self::Error>;
-
-    async fn copy_state(&self) -> Result<CopyState, Self::Error>;
-
-    /// Fails unless the source is the cluster with this id, and has lost nothing up to now that the standby may have.
-    async fn verify_source(&self, cluster_id: &[u8]) -> Result<(), Self::Error>;
+    /// Sends a command that may take long, and that no other must wait for.
+    async fn send_apart(&self, site: Site, command: Vec<Bytes>) -> Result<Reply, Self::Error> {
+        self.send(site, command).await
+    }
 }
 
-/// Why no point was committed.
+/// Why a request of the follower has failed. The standby's last point is intact.
 #[derive(Debug)]
 pub enum Failure<E> {
     Site(E),
-    /// The next step tries again.
+    /// The source refuses the point, or the standby does. The next step tries again.
     Point(PointError),
     /// A reply was damaged on its way. The next step tries again.
     Damaged,
+    Malformed(Malformed),
+    /// A point has come from another cluster, although the source has answered since. The next step tries again.
+    ForeignPoint,
+    /// The source may lack data that the standby has. Every later step of the session fails in the same way.
+    Loss(Loss),
+    /// The standby has a copy that was made key by key, and lacks the room to hold its first point beside that.
+    NoRoomForFirstPoint {
+        source_bytes: u64,
+    },
 }
 
 impl<E> From<PointError> for Failure<E> {
@@ -59,14 +53,36 @@ impl<E> From<PointError> for Failure<E> {
     }
 }
 
-/// The patterns are arguments of their own, so that the server can check them against the user's permissions.
+impl<E> From<Malformed> for Failure<E> {
+    fn from(malformed: Malformed) -> Self {
+        Self::Malformed(malformed)
+    }
+}
+
+pub(crate) type Done<S, T = ()> = Result<T, Failure<<S as Sites>::Error>>;
+
+/// Sends a subcommand of XSTANDBY whose arguments are text.
+pub(crate) async fn ask<S: Sites>(
+    sites: &S,
+    site: Site,
+    subcommand: &'static str,
+    arguments: Vec<String>,
+) -> Done<S, Reply> {
+    let mut command = vec![Bytes::from("XSTANDBY"), subcommand.into()];
+    command.extend(arguments.into_iter().map(Bytes::from));
+    sites.send(site, command).await.map_err(Failure::Site)
+}
+
+/// Sends a subcommand of XSTANDBY whose request is binary. The patterns are arguments of their own, so that the server can check them
+/// against the user's permissions.
 pub(crate) async fn call<S: Sites, T: WireValue>(
     sites: &S,
     (site, subcommand): (Site, &'static str),
     request: &impl WireValue,
     patterns: &[Bytes],
-) -> Result<T, Failure<S::Error>> {
-    let arguments = [subcommand.into(), seal(request)].into_iter().chain(patterns.iter().cloned());
-    let reply = sites.send(site, arguments.collect()).await.map_err(Failure::Site)?;
-    Ok(open_reply(&reply).ok_or(Failure::Damaged)??)
+) -> Done<S, T> {
+    let mut command = vec![Bytes::from("XSTANDBY"), subcommand.into(), seal(request)];
+    command.extend_from_slice(patterns);
+    let reply = sites.send_apart(site, command).await.map_err(Failure::Site)?;
+    Ok(open_reply(reply.bytes()?).ok_or(Failure::Damaged)??)
 }

@@ -11,12 +11,12 @@ use rivermark_commands::point::{
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey, StreamUid};
 
 use crate::messages::{Point, PointShard, StageRequest, StagedChange};
-use crate::sites::{Failure, Site, Sites, call};
+use crate::sites::{Done, Failure, Site, Sites, call};
 
-/// Each has a page in flight.
+/// Bounds the readings, each of which has a page in flight.
 const READINGS_AT_ONCE: usize = 4;
 const LISTED_KEYS_MAX: u32 = 16_384;
-/// The regular comparison runs between two points, so it takes smaller steps.
+/// Bounds a step of the regular comparison, which runs between two points.
 const CHECKED_KEYS_MAX: u32 = 2048;
 
 pub(crate) struct Transfer<'a, S> {
@@ -37,8 +37,6 @@ pub(crate) struct Transfer<'a, S> {
     arrived: RefCell<Vec<(ShardId, StreamKey, StreamUid)>>,
 }
 
-type Done<S, T = ()> = Result<T, Failure<<S as Sites>::Error>>;
-
 impl<'a, S: Sites> Transfer<'a, S> {
     pub fn new(
         sites: &'a S,
@@ -47,18 +45,17 @@ impl<'a, S: Sites> Transfer<'a, S> {
         epoch: u64,
         is_direct: bool,
     ) -> Self {
-        let (bytes_beyond_limits, has_written, staged, departed, arrived) = Default::default();
         Self {
             sites,
             selection,
             point,
             epoch,
             is_direct,
-            bytes_beyond_limits,
-            has_written,
-            staged,
-            departed,
-            arrived,
+            bytes_beyond_limits: Cell::new(0),
+            has_written: Cell::new(false),
+            staged: RefCell::default(),
+            departed: RefCell::default(),
+            arrived: RefCell::default(),
         }
     }
 
@@ -137,7 +134,7 @@ impl<'a, S: Sites> Transfer<'a, S> {
         self.page(Site::Standby, &mut self.request(None, ReadTask::List { keys, count_max })).await
     }
 
-    /// A stream that the standby has under another name is copied there, and the source sends only what differs from that.
+    /// Copies a stream that is new at its key. If the standby has it under another name, the source sends only what differs from that.
     async fn copy_arrival(&self, shard: ShardId, key: StreamKey, uid: StreamUid) -> Done<S> {
         let former = self.departed.borrow().get(&uid).cloned();
         let listed = self.list(KeyRange::One(former.clone().unwrap_or_else(|| key.clone())), 1).await?.listed;
@@ -190,7 +187,9 @@ impl<'a, S: Sites> Transfer<'a, S> {
                 result => break result?,
             }
         };
-        (request.page, request.shard, request.task) = (request.page + 1, page.next, None);
+        request.page += 1;
+        request.shard = page.next;
+        request.task = None;
         Ok(page)
     }
 

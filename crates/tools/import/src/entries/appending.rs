@@ -3,9 +3,6 @@
 //! An entry can only be added at the end, so a gap could never be filled. Therefore each page is written in
 //! transactions, and a stream has only one of them in flight. Its last id at the target is then always the position to
 //! resume from.
-//!
-//! A standby also gets the unfinished jobs that the source has trimmed before they were copied, or later entries would overtake them.
-//! They are added as entries, and stay in the stream until the standby's groups have their own copies.
 
 use redis::Cmd;
 use rivermark_types::EntryId;
@@ -16,9 +13,7 @@ use super::{Pages, total_bytes};
 use crate::fault::{Fault, Result};
 use crate::job::Writer;
 use crate::model::{Entry, Stream, Summary};
-use crate::queues::kept::KeptEntries;
 use crate::queues::suspension::{Upgrade, suspend};
-use crate::read;
 use crate::transactions::count_within;
 
 pub(crate) struct Appender<'a, F> {
@@ -36,73 +31,21 @@ impl<'a, F: Fn()> Appender<'a, F> {
         Self { writer, source, copied, on_too_large, added: Summary::default() }
     }
 
-    fn next_id(&self) -> Option<EntryId> {
-        self.copied.unwrap_or(EntryId::MIN).successor()
-    }
-
-    /// Adds the jobs that were trimmed before the source's summary was read. For a standby, this must precede [`Self::add_entries`].
-    pub async fn add_trimmed_jobs(&mut self) -> Result<()> {
-        let source = &self.source.summary;
-        if source.added() == source.length && source.groups.is_empty() {
-            return Ok(());
-        }
-        self.add_kept_up_to(source.last_trimmed()).await
-    }
-
-    /// Adds both trimmed jobs and entries.
-    pub async fn add_all_up_to(&mut self, last: EntryId) -> Result<()> {
-        self.add_kept_up_to(self.source.summary.last_trimmed().min(last)).await?;
-        self.add_entries_up_to(last).await
-    }
-
     pub async fn add_entries(&mut self) -> Result<()> {
-        self.add_entries_up_to(EntryId::MAX).await
-    }
-
-    async fn add_entries_up_to(&mut self, last: EntryId) -> Result<()> {
         let Writer { job, key, .. } = *self.writer;
-        let Some((first, newest)) = self.next_id().zip(self.source.summary.newest) else { return Ok(()) };
-        let newest = newest.min(last);
+        let next_id = self.copied.unwrap_or(EntryId::MIN).successor();
+        let Some((first, newest)) = next_id.zip(self.source.summary.newest) else { return Ok(()) };
         let mut pages = Pages::new(job, key, self.source, first..=newest);
         let mut next = pages.read().await?;
         while let Some((page, permit)) = next {
             let write = async {
                 // Release the permit as soon as the page is written, because the next read may be waiting for it.
                 let _permit = permit;
-                if job.arguments.standby {
-                    let last_skipped =
-                        page.first().and_then(|entry| entry.id.predecessor()).unwrap_or(newest);
-                    Box::pin(self.add_newly_trimmed_jobs(last_skipped)).await?;
-                }
                 self.add_page(&page).await
             };
             // A write that was abandoned could take effect during the next attempt.
             let (written, read) = join!(write, pages.read());
             next = written.and(read)?;
-        }
-        Ok(())
-    }
-
-    /// A trim removes the oldest entries, so it has not reached the ids that a page skips if the source still has an older entry.
-    async fn add_newly_trimmed_jobs(&mut self, last_skipped: EntryId) -> Result<()> {
-        let Writer { job, key, .. } = *self.writer;
-        if Some(last_skipped) > self.copied
-            && last_skipped > self.source.summary.last_trimmed()
-            && read::count_in(job.source.cluster(), key, EntryId::MIN..=last_skipped).await? == 0
-        {
-            self.add_kept_up_to(last_skipped).await?;
-        }
-        Ok(())
-    }
-
-    async fn add_kept_up_to(&mut self, last: EntryId) -> Result<()> {
-        let Writer { job, key, .. } = *self.writer;
-        let Some(first) = self.next_id().filter(|first| *first <= last) else { return Ok(()) };
-        let mut kept = KeptEntries::of_stream(job.source.cluster(), key, first..=last).await?;
-        let _permit = job.reserve_for_kept_jobs(kept.pending).await;
-        while let Some(page) = kept.next_page().await? {
-            job.throttle(total_bytes(&page)).await;
-            self.add_page(&page).await?;
         }
         Ok(())
     }
@@ -147,7 +90,7 @@ async fn add(writer: &Writer<'_>, batch: &[Entry], exists: bool) -> Result<()> {
     if batch.iter().any(Entry::may_be_dead_letter) {
         Box::pin(suspend(writer, Upgrade::Avoid)).await?;
     }
-    writer.apply_now(batch.iter().map(command).collect()).await?;
+    writer.apply(batch.iter().map(command).collect()).await?;
     job.copied.update(|copied| copied + batch.len() as u64);
     job.progress.count_entries(batch.len(), total_bytes(batch));
     Ok(())

@@ -68,15 +68,6 @@ pub(crate) async fn suspend(writer: &Writer<'_>, upgrade: Upgrade) -> Result<boo
     {
         return Ok(job.queues.is_suspended(key));
     }
-    if job.arguments.standby {
-        match writer.apply_now(vec![key.command("XIMPORT BEGIN")]).await {
-            // A full standby refuses the command even if it is needless, but accepts the trims that follow.
-            Err(Fault::Refused(_)) if was_suspended(job, key).await => {}
-            other => other?,
-        }
-        job.queues.suspended.borrow_mut().insert(key.clone(), true);
-        return Ok(true);
-    }
     // A read completes no upgrade, and this one fails without it.
     let probe = key.command("XINFO EXPORT").arg("FORGED").arg("+").take();
     if upgrade == Upgrade::Avoid && if_supported(job.target.query(key, probe).await)?.is_none() {
@@ -96,10 +87,6 @@ pub(crate) async fn suspend(writer: &Writer<'_>, upgrade: Upgrade) -> Result<boo
         "The policies of copied streams are suspended at the target until an import of them has finished.",
     );
     Ok(true)
-}
-
-async fn was_suspended(job: &Job<'_>, key: &Key) -> bool {
-    read::policies(&job.target, key, &Summary::default()).await.is_ok_and(|it| it.is_suspended)
 }
 
 /// Why the target cannot take the stream's policies, if so. It writes nothing.
@@ -154,7 +141,7 @@ pub(crate) async fn resume(job: &Job<'_>, report: &mut Report) -> anyhow::Result
 /// Must be called however the import ends.
 pub(crate) fn note_remaining(job: &Job<'_>) {
     let keys = suspended(job);
-    if !keys.is_empty() && !job.arguments.standby {
+    if !keys.is_empty() {
         note(&format!(
             "The policies of {} stay suspended at {}, so nothing is retried, delayed or removed there: {}. An import that completes a \
              stream resumes them, and so does `XIMPORT END key`.",

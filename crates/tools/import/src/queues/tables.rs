@@ -9,7 +9,7 @@ use tokio::try_join;
 use super::suspension::{Upgrade, suspend};
 use crate::fault::{Fault, Result, if_supported};
 use crate::job::{Job, Writer};
-use crate::model::{ApproxTime, Entry, Key, Name, has_field, list};
+use crate::model::{ApproxTime, Entry, Key, Name, list};
 use crate::paging::Span;
 use crate::server::Server;
 use crate::transactions::command_bytes;
@@ -162,93 +162,18 @@ impl Table<'_> {
         Ok(None)
     }
 
-    /// The first row of a standby's source that matches. Reads no page that begins after the span.
-    pub async fn find_at_source(
-        self,
-        job: &Job<'_>,
-        key: &Key,
-        span: Span,
-        matches: impl Fn(&Entry) -> bool,
-    ) -> Result<Option<EntryId>> {
-        let mut next = Some(*span.start());
-        while let Some(start) = next.filter(|start| span.contains(start)) {
-            let rows = self.page(Some(job.source.cluster()), key, start).await?.unwrap_or_default();
-            job.throttle(rows.iter().map(Entry::bytes).sum()).await;
-            if let Some(row) = rows.iter().find(|row| matches(row)) {
-                return Ok(Some(row.id));
-            }
-            next = rows.last().and_then(|row| row.id.successor());
-        }
-        Ok(None)
-    }
-
     pub async fn copy(self, writer: &Writer<'_>, span: Span) -> Result<()> {
         let Writer { job, key, .. } = *writer;
         let mut rest = Some(span);
         let _permit = job.reserve_for_group(self.weight()).await;
-        while let Some(mut rows) = self.compare(job, key, &mut rest).await? {
-            if let Self::Jobs(name) = self
-                && job.arguments.standby
-                && let Some(span) = span_of_removals(&rows)
-            {
-                let (cursor, later) = Box::pin(job.source.reread_group(key, name, span)).await?;
-                rows.retain(|id, row| {
-                    !row.source.is_empty() || (*id <= cursor && !later.pending.contains_key(id))
-                });
-            }
-            if !self.set_all(writer, rows).await? {
+        while let Some(rows) = self.compare(job, key, &mut rest).await? {
+            if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
                 break;
             }
+            let set = |(id, row): (EntryId, Row)| self.command("XIMPORT SET", key, id).arg(row.source).take();
+            write(writer, rows.into_iter().map(set)).await?;
         }
         Ok(())
-    }
-
-    /// Returns false if the target takes no rows.
-    pub async fn set_all(self, writer: &Writer<'_>, rows: BTreeMap<EntryId, Row>) -> Result<bool> {
-        if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
-            return Ok(false);
-        }
-        write(writer, rows.into_iter().map(|(id, row)| vec![self.set(writer, id, row)])).await?;
-        Ok(true)
-    }
-
-    /// Copies only the rows that a standby lacks. The writer must not wait at a barrier.
-    pub async fn add(self, writer: &Writer<'_>, span: Span, is_missing: impl Fn(&Row) -> bool) -> Result<()> {
-        let Writer { job, key, .. } = *writer;
-        let mut rest = Some(span);
-        let _permit = job.reserve_for_kept_jobs(self.weight()).await;
-        while let Some(mut rows) = self.compare(job, key, &mut rest).await? {
-            rows.retain(|_, row| is_missing(row));
-            if !rows.is_empty() && suspend(writer, Upgrade::Avoid).await? {
-                write(writer, rows.into_iter().map(|(id, row)| self.set_early(writer, id, row))).await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn set(self, writer: &Writer<'_>, id: EntryId, row: Row) -> redis::Cmd {
-        match self {
-            // A full standby refuses XIMPORT SET, and finished jobs must go before a trim can make room.
-            Self::Jobs(group) if writer.job.arguments.standby && row.source.is_empty() => {
-                writer.key.command("XACK").arg(&group.0).arg(id.to_string()).take()
-            }
-            _ => self.command("XIMPORT SET", writer.key, id).arg(row.source).take(),
-        }
-    }
-
-    /// For a row that is copied ahead of the others. An ordered group may still have an earlier job with the same key, and XNACK queues
-    /// this one behind it.
-    fn set_early(self, writer: &Writer<'_>, id: EntryId, row: Row) -> Vec<redis::Cmd> {
-        // Only the row of a trimmed or deleted job has this field. Such a job is never delivered again, and must keep its lease.
-        let is_removed = has_field(&row.source, "order-key");
-        let mut commands = vec![self.set(writer, id, row)];
-        if let Self::Jobs(group) = self
-            && !is_removed
-        {
-            let words = ["FAIL", "IDS", "1", &id.to_string(), "RETRYCOUNT", "0", "FORCE"];
-            commands.push(writer.key.command("XNACK").arg(&group.0).arg(&words).take());
-        }
-        commands
     }
 
     /// Every stream is asked for forged dead letters, and hardly any has some. Other pages count like those of a large group.
@@ -257,25 +182,20 @@ impl Table<'_> {
     }
 }
 
-/// The commands of one row stay in one transaction.
-async fn write(writer: &Writer<'_>, rows: impl Iterator<Item = Vec<redis::Cmd>>) -> Result<()> {
+/// Applies the commands in transactions of bounded size.
+async fn write(writer: &Writer<'_>, rows: impl Iterator<Item = redis::Cmd>) -> Result<()> {
     let mut commands = Vec::new();
     let mut bytes = 0;
     for row in rows {
-        let size: usize = row.iter().map(command_bytes).sum();
+        let size = command_bytes(&row);
         if bytes + size > BATCH_BYTES_TARGET || commands.len() >= COMMANDS_PER_TRANSACTION {
             writer.apply(std::mem::take(&mut commands)).await?;
             bytes = 0;
         }
         bytes += size;
-        commands.extend(row);
+        commands.push(row);
     }
     writer.apply(commands).await
-}
-
-fn span_of_removals(rows: &BTreeMap<EntryId, Row>) -> Option<Span> {
-    let removed = || rows.iter().filter(|(_, row)| row.source.is_empty()).map(|(id, _)| *id);
-    Some(removed().next()?..=removed().next_back()?)
 }
 
 #[cfg(test)]

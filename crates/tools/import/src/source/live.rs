@@ -1,28 +1,26 @@
 //! A running server or cluster as the source. Tracks its nodes, and checks them for data loss with a [`LossDetector`].
 
-use std::cell::{Cell, Ref, RefCell, RefMut};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use redis::cmd;
-use rivermark_types::StreamIdentity;
+use rivermark_standby::Cursor;
 use rivermark_types::limits::DATABASES;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::changes::{ChangeTracker, ChangedKeys, Changes, Position, Stamps};
+use super::changes::{ChangeTracker, Changes};
 use super::loss_detector::{Epoch, INFO_SECTIONS, Identity, LossDetector};
-use super::transfers::OpenTransfers;
 use super::{cluster, replica};
 use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};
 use crate::fault::{Fault, Result, if_supported};
-use crate::model::{Content, Key};
+use crate::model::Key;
 use crate::paging::Pager;
 use crate::progress::note;
-use crate::read;
 use crate::server::{NodeDatabase, Server};
 
 /// How many databases are probed if the server does not allow INFO, which would list those that have keys.
@@ -79,13 +77,12 @@ impl Live {
     }
 
     async fn open_cluster(&mut self) -> Result<()> {
-        let asked_at = Instant::now();
         if self.server.knows_standbys()
-            && let Some(reply) = if_supported(self.server.send(cmd("XSTANDBY").arg("CHANGES")).await)?
+            && let Some(reply) = if_supported(self.server.send(&Changes::request(&Cursor::default())).await)?
         {
-            let (position, _) = Position::parse(reply, asked_at, &self.databases)?;
-            self.server.learn_nodes(&position.cluster_id).await?;
-            self.tracker = Some(RefCell::new(ChangeTracker::new(position)));
+            let changes = Changes::parse(reply, &self.databases)?;
+            self.server.learn_nodes(&changes.position.cluster_id).await?;
+            self.tracker = Some(RefCell::new(ChangeTracker::new(changes)));
         } else {
             self.check_peers(
                 self.server.slot_ranges().await?.into_iter().flat_map(|range| range.nodes).collect(),
@@ -95,7 +92,7 @@ impl Live {
         Ok(())
     }
 
-    /// Any node of Rivermark can flush the cluster. Those that do not answer at the start are not asked again.
+    /// Looks for flushes, which any node of Rivermark can run. Nodes that do not answer at the start are not asked again.
     async fn check_peers(&self, nodes: BTreeSet<Address>) {
         let check = async |node: Address| match timeout(
             PEER_TIMEOUT,
@@ -109,79 +106,36 @@ impl Live {
         join_all(nodes.into_iter().map(check)).await;
     }
 
-    /// `None` if the source does not list its changes.
-    pub fn position(&self) -> Option<Position> {
-        Some(self.tracker.as_ref()?.borrow().position.clone())
+    /// Returns the source's topology epoch at the last poll, or `None` if the source does not list its changes.
+    pub fn topology_epoch(&self) -> Option<u64> {
+        Some(self.tracker.as_ref()?.borrow().latest.position.topology_epoch)
     }
 
-    /// The stamps of the current [`Self::position`].
-    pub fn stamps(&self) -> Stamps {
+    /// Returns the values behind which dead letters waited at the last poll.
+    pub fn blocking_values(&self) -> BTreeSet<Key> {
         self.tracker
             .as_ref()
-            .map(|tracker| Stamps::clone(&tracker.borrow().position.cursor.stamps))
+            .map(|tracker| tracker.borrow().latest.blocking_values.clone())
             .unwrap_or_default()
     }
 
-    /// The keys that have changed between the last call and the current [`Self::position`]. `None` if any key may have.
-    pub fn take_changes(&self) -> Option<ChangedKeys> {
+    /// Returns the keys that have changed between the last call and the last poll, or `None` if any key may have.
+    pub fn take_changes(&self) -> Option<BTreeSet<Key>> {
         self.tracker.as_ref()?.borrow_mut().take()
     }
 
-    /// The next [`Self::take_changes`] returns `None`.
-    pub fn forget_changes(&self) {
-        if let Some(tracker) = &self.tracker {
-            tracker.borrow_mut().forget();
-        }
-    }
-
-    /// What has happened between the last [`Self::take_changes`] and the current [`Self::position`]. Only for a standby's source.
-    pub fn later_changes(&self) -> Ref<'_, Changes> {
-        let tracker = self.tracker.as_ref().expect("the source of a standby lists its changes");
-        Ref::map(tracker.borrow(), |tracker| &tracker.changes)
-    }
-
-    /// Up to the current [`Self::position`]. Only for a standby's source.
-    pub fn transfers(&self) -> RefMut<'_, OpenTransfers> {
-        let tracker = self.tracker.as_ref().expect("the source of a standby lists its changes");
-        RefMut::map(tracker.borrow_mut(), |tracker| &mut tracker.transfers)
-    }
-
-    /// Fails if replies about a key may have come from another stream, or from a moment at which this one had another name. The
-    /// identity must have been read after the last [`Self::take_changes`], and the replies must be [verified](Self::verify).
-    pub async fn ensure_not_replaced(&self, key: &Key, identity: StreamIdentity) -> Result<()> {
-        if self.later_changes().may_have_renamed(identity.uid) {
-            return Err(Fault::Replaced);
-        }
-        let may_be_new = self.later_changes().may_have_created(key);
-        if may_be_new && Box::pin(read::content(&self.server, key)).await? != Content::Stream(identity) {
-            return Err(Fault::Replaced);
-        }
-        Ok(())
-    }
-
-    /// Advances [`Self::position`] to the present.
+    /// Asks the source for its changes, if it lists them.
     pub async fn poll(&self) -> Result<()> {
-        self.poll_after(Instant::now()).await
-    }
-
-    /// Advances [`Self::position`] beyond a time. Concurrent calls share their requests.
-    pub async fn poll_after(&self, time: Instant) -> Result<()> {
-        let mut verified = self.verified.lock().await;
-        if self.tracker.as_ref().is_some_and(|tracker| tracker.borrow().position.asked_at > time) {
-            return Ok(());
-        }
-        self.poll_locked(&mut verified).await
+        self.poll_locked(&mut *self.verified.lock().await).await
     }
 
     async fn poll_locked(&self, verified: &mut u64) -> Result<()> {
         let Some(tracker) = &self.tracker else { return Ok(()) };
         let reply_count = self.server.reply_count();
-        let asked_at = Instant::now();
-        let request = tracker.borrow().request();
-        let (position, changes) =
-            Position::parse(self.server.send(&request).await?, asked_at, &self.databases)?;
-        if let Some(loss) = tracker.borrow_mut().advance(position, changes) {
-            self.detector.borrow_mut().start_generation(loss);
+        let request = Changes::request(&tracker.borrow().latest.position.cursor);
+        let changes = Changes::parse(self.server.send(&request).await?, &self.databases)?;
+        if let Some(loss) = tracker.borrow_mut().advance(changes) {
+            self.detector.borrow_mut().start_generation(loss.to_string());
         }
         *verified = reply_count;
         Ok(())

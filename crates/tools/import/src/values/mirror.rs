@@ -184,16 +184,9 @@ impl<'a> Values<'a> {
         let epoch = if owned.is_some() { writer.verify().await? } else { writer.epoch };
         let may_replace = job.arguments.replace;
         let has_switched = self.has_switched;
-        let now = Circumstances {
-            epoch,
-            now_ms: local_ms(),
-            may_replace,
-            has_switched,
-            is_standby: job.arguments.standby,
-        };
+        let now = Circumstances { epoch, now_ms: local_ms(), may_replace, has_switched };
         let step = plan::step(source, &target, owned, now);
-        // A standby has saved its own data before its first pass.
-        if step == Step::Replace && !now.is_standby {
+        if step == Step::Replace {
             Box::pin(save::before_replacing(job, key, source, target.value())).await?;
         }
         self.left_alone.borrow_mut().remove(key);

@@ -41,8 +41,6 @@ pub(super) struct Circumstances {
     pub may_replace: bool,
     /// Whether a stream is ahead at the target. A value cannot show that, so the streams speak for it.
     pub has_switched: bool,
-    /// No client can write to a standby, so whatever is missing there is copied again.
-    pub is_standby: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -73,9 +71,7 @@ pub(super) fn step(
     let target = match target {
         // A worker at the target has taken the jobs, and would run them again.
         Found::Nothing
-            if !now.is_standby
-                && owned.is_some_and(|owned| owned.must_exist())
-                && QUEUE_KINDS.contains(&source.kind) =>
+            if owned.is_some_and(|owned| owned.must_exist()) && QUEUE_KINDS.contains(&source.kind) =>
         {
             return Step::LeaveAlone(Conflict::Changed);
         }
@@ -146,14 +142,13 @@ mod tests {
         let list = contents(Kind::List, "a b");
         let fingerprint = Some(list.fingerprint());
         let owned = Owned { fingerprint, deadline: None, shape: None, bytes: 0, epoch: Epoch::default() };
-        for (source, owned, is_standby, expected) in [
-            (&list, Some(owned), false, Step::LeaveAlone(Conflict::Changed)),
-            (&list, Some(owned), true, Step::Write),
-            (&list, Some(Owned { fingerprint: None, ..owned }), false, Step::Write),
-            (&list, None, false, Step::Write),
-            (&set("a b"), Some(owned), false, Step::Write),
+        for (source, owned, expected) in [
+            (&list, Some(owned), Step::LeaveAlone(Conflict::Changed)),
+            (&list, Some(Owned { fingerprint: None, ..owned }), Step::Write),
+            (&list, None, Step::Write),
+            (&set("a b"), Some(owned), Step::Write),
         ] {
-            let now = Circumstances { is_standby, ..Circumstances::default() };
+            let now = Circumstances::default();
             assert_eq!(step(Some(source), &Found::Nothing, owned, now), expected);
         }
     }

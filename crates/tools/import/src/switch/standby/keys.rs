@@ -15,25 +15,16 @@ use crate::read;
 pub(super) type Failures = Vec<(Key, String)>;
 
 impl Standby<'_> {
-    /// A flush or a RENAME makes keys look unchanged or absent, without any write that would have noticed it.
-    pub(super) async fn verify_source(&self) -> anyhow::Result<()> {
-        self.job.with_retries(async || self.live.verify().await).await?;
-        Ok(self.job.ensure_standby_may_follow()?)
-    }
-
     pub(super) async fn read_contents(&self, keys: BTreeSet<Key>) -> anyhow::Result<Contents> {
         let read = async |key: &Key| {
             let (source, target) = try_join!(self.source_content(key), read::content(&self.job.target, key))?;
-            if target.uid().is_none() {
-                self.mirror.forget(key);
-            }
             Ok(Sides { source, target })
         };
         let sides = self.read_each(&keys, read).await?;
         Ok(keys.into_iter().zip(sides).collect())
     }
 
-    /// The source's user may have no permission for a temporary name.
+    /// Looks a key up at the source if it is selected. The source's user may have no permission for a temporary name.
     async fn source_content(&self, key: &Key) -> Result<Content> {
         if !self.job.arguments.selects(&key.name.0) {
             return Ok(Content::Nothing);
@@ -41,8 +32,8 @@ impl Standby<'_> {
         read::content(&self.live.server, key).await
     }
 
-    /// No step is safe while a key is unknown, because that key may hold any renamed stream. So each failure counts as an outage.
-    pub(super) async fn read_each<T>(
+    /// Reads each key, and takes any failure for an outage. No step is safe while a key is unknown, because it may hold any renamed stream.
+    async fn read_each<T>(
         &self,
         keys: &BTreeSet<Key>,
         read: impl AsyncFn(&Key) -> Result<T>,
@@ -83,7 +74,7 @@ impl Standby<'_> {
         keys.extend(renames.values().cloned());
         let targets = self.read_each(&keys, async |key| read::content(&self.job.target, key).await).await?;
         for (key, target) in keys.into_iter().zip(targets) {
-            self.note_replaced(key, target, contents);
+            note_replaced(key, target, contents);
         }
         Ok(failures)
     }
@@ -96,14 +87,9 @@ impl Standby<'_> {
         let failures =
             self.write_each(keys, async |writer| writer.apply(vec![writer.key.command("DEL")]).await).await?;
         for key in keys - &failures.iter().map(|(key, _)| key.clone()).collect() {
-            self.note_replaced(key, Content::Nothing, contents);
+            note_replaced(key, Content::Nothing, contents);
         }
         Ok(failures)
-    }
-
-    fn note_replaced(&self, key: Key, target: Content, contents: &mut Contents) {
-        self.mirror.forget(&key);
-        contents.entry(key).or_insert(Sides { source: Content::Nothing, target }).target = target;
     }
 
     async fn write_each(
@@ -113,13 +99,17 @@ impl Standby<'_> {
     ) -> anyhow::Result<Failures> {
         let results = self
             .job
-            .each(keys, async |key| write(Writer::new(self.job, key)).await.map_err(wait_for_space))
+            .each(keys, async |key| write(Writer::new(self.job, key)).await.map_err(blame_key))
             .await?;
         Ok(results.into_iter().filter_map(|(key, result)| Some((key.clone(), result.err()?))).collect())
     }
 }
 
-/// A standby that is out of space does not stop its follower.
-pub(super) fn wait_for_space(fault: Fault) -> Fault {
+fn note_replaced(key: Key, target: Content, contents: &mut Contents) {
+    contents.entry(key).or_insert(Sides { source: Content::Nothing, target }).target = target;
+}
+
+/// Makes a refusal, such as that of a full standby, the failure of one key.
+fn blame_key(fault: Fault) -> Fault {
     if let Fault::Refused(reason) = fault { Fault::StreamRefused(reason) } else { fault }
 }

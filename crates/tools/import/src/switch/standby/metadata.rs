@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use redis::{Cmd, cmd};
+use rivermark_standby::Session;
 
 use crate::fault::{Fault, Result};
 use crate::job::saved::Section;
@@ -15,7 +16,7 @@ use crate::server::Server;
 use crate::source::Live;
 use crate::switch::functions::libraries;
 
-pub(super) async fn copy(job: &Job<'_>, live: &Live) -> Result<()> {
+pub(super) async fn copy(job: &Job<'_>, live: &Live, session: &Session) -> Result<()> {
     let mut commands = functions(&live.server, &job.target).await?;
     if job.arguments.users {
         commands.extend(users(job, &live.server).await?);
@@ -24,7 +25,7 @@ pub(super) async fn copy(job: &Job<'_>, live: &Live) -> Result<()> {
         commands.extend(default_policies(&live.server, &job.target).await?);
     }
     // What was read may come from an empty cluster at the source's address.
-    live.poll().await?;
+    session.verify_source(job).await?;
     // The key only chooses the shard that checks the follower's id.
     let key = &Key { database: 0, name: Name(Vec::new()) };
     let writer = Writer::new(job, key);

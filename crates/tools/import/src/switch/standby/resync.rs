@@ -1,9 +1,9 @@
 //! Saves all that only the target has. Only when that is on disk does the standby let any follower overwrite it.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use anyhow::{anyhow, bail};
+use rivermark_standby::Cursor;
 
 use super::keys::Failures;
 use super::moves::{self, Contents};
@@ -14,11 +14,11 @@ use crate::mirror::saving::Saving;
 use crate::model::{Content, Key};
 use crate::report::print;
 use crate::source::Live;
-use crate::source::changes::{Cursor, Position};
+use crate::source::changes::Changes;
 use crate::{discover, read, values};
 
-/// A cluster that was promoted during a swap has a stream with a temporary name. If the patterns leave that name out, the stream
-/// looks deleted, and a resync would delete the target's copy.
+/// Fails if the patterns leave out a temporary name, which a cluster has that was promoted during a swap. The stream would look
+/// deleted, and a resync would delete the target's copy.
 pub(super) async fn ensure_temporary_names_are_selected(job: &Job<'_>, live: &Live) -> anyhow::Result<()> {
     if job.arguments.patterns.is_empty() && job.arguments.exclude.is_empty() {
         return Ok(());
@@ -35,7 +35,7 @@ pub(super) async fn ensure_temporary_names_are_selected(job: &Job<'_>, live: &Li
 
 impl Standby<'_> {
     pub(super) async fn save(&self) -> anyhow::Result<()> {
-        let Self { job, live, follower, .. } = *self;
+        let Self { job, live, session, .. } = *self;
         job.with_retries(async || metadata::save_functions(job, &live.server).await).await?;
         if job.arguments.resync {
             job.with_retries(async || saved_groups::save_default_policies(job).await).await?;
@@ -52,9 +52,10 @@ impl Standby<'_> {
         keys.retain(|key| !moves.contains_key(key));
         self.save_keys(&keys, &mut contents).await?;
         while let Some(renames) = moves::next_renames(&contents, |_| true) {
-            self.verify_source().await?;
+            // A flush makes keys look absent, and a rename does not ask the source.
+            job.with_retries(async || Ok(session.verify_source(job).await?)).await?;
             if self.facts.target.point != 0 {
-                job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
+                job.with_retries(async || Ok(session.report_incomplete(job).await?)).await?;
             }
             ensure_none(&self.rename(renames, &mut contents).await?, "rename")?;
         }
@@ -63,18 +64,17 @@ impl Standby<'_> {
         if job.arguments.resync && job.saved.describe().is_empty() {
             print("The target had nothing that the source lacks.");
         }
-        job.with_retries(async || follower.store_losses(&job.target, &self.facts.losses.to_text()).await)
-            .await
+        job.with_retries(async || Ok(session.accept_losses(job).await?)).await
     }
 
-    /// A dead letter can be saved only once it is in its stream. So this waits for those in transit, and then saves and deletes the
-    /// values behind which others wait.
+    /// Waits for the dead letters in transit, and then saves and deletes the values behind which others wait. A dead letter can be saved
+    /// only once it is in its stream.
     async fn release_dead_letters(&self) -> anyhow::Result<()> {
         let job = self.job;
-        job.with_retries(async || self.target_position_without_messages().await).await?;
+        job.with_retries(async || self.target_without_messages().await).await?;
         // A shard may have answered the first request just before it received the last dead letter.
-        let position = job.with_retries(async || self.target_position_without_messages().await).await?;
-        let mut keys = position.blocking_values;
+        let changes = job.with_retries(async || self.target_without_messages().await).await?;
+        let mut keys = changes.blocking_values;
         keys.retain(|key| job.arguments.selects(&key.name.0));
         for key in &keys {
             job.with_retries(async || values::save(job, key).await).await?;
@@ -86,18 +86,18 @@ impl Standby<'_> {
     }
 
     /// Fails like an outage while messages are in transit, so that the caller retries.
-    async fn target_position_without_messages(&self) -> Result<Position> {
-        let reply = self.job.target.send(&Cursor::default().request()).await?;
-        let (position, _) = Position::parse(reply, Instant::now(), &self.job.databases)?;
-        if position.has_messages {
+    async fn target_without_messages(&self) -> Result<Changes> {
+        let reply = self.job.target.send(&Changes::request(&Cursor::default())).await?;
+        let changes = Changes::parse(reply, &self.job.databases)?;
+        if changes.has_messages {
             return Err(Fault::Unavailable(
                 "the target still has writes in transit between its shards".to_owned(),
             ));
         }
-        Ok(position)
+        Ok(changes)
     }
 
-    /// Then deletes the streams that must be copied again from their beginning.
+    /// Saves what only the target has of these keys, and then deletes the streams that must be copied again from their beginning.
     async fn save_keys(&self, keys: &BTreeSet<Key>, contents: &mut Contents) -> anyhow::Result<()> {
         let job = self.job;
         job.progress.begin_keys("Saving what only the target has", keys.len(), "key");
@@ -119,9 +119,9 @@ impl Standby<'_> {
     }
 
     async fn delete_saved(&self, keys: &BTreeSet<Key>, contents: &mut Contents) -> anyhow::Result<()> {
-        let Self { job, follower, .. } = *self;
+        let Self { job, session, .. } = *self;
         job.saved.sync()?;
-        job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
+        job.with_retries(async || Ok(session.report_incomplete(job).await?)).await?;
         ensure_none(&self.delete(keys, contents).await?, "delete")
     }
 
@@ -129,7 +129,7 @@ impl Standby<'_> {
         self.facts.source.complete_at.filter(|_| self.facts.is_failback())
     }
 
-    /// Returns false for a stream that the source's does not continue.
+    /// Saves what only the target has of a key. Returns false for a stream that the source's does not continue.
     async fn save_key(&self, key: &Key, at_source: Content) -> Result<bool> {
         let job = self.job;
         let Some(target) = read::stream(&job.target, key).await? else {
@@ -147,11 +147,13 @@ impl Standby<'_> {
             Content::Stream(identity) if is_continued => identity,
             Content::Stream(_) | Content::Value | Content::Nothing => return Ok(false),
         };
-        // A restore or an ordinary import may have created the stream, which then has an identity of its own.
-        match Writer::of_stream(job, key, identity).store_identity().await {
-            Err(Fault::Replaced) => Ok(false),
-            other => other.map(|()| true),
+        if read::content(&self.live.server, key).await? != at_source {
+            return Ok(false);
         }
+        // A restore or an ordinary import may have created the stream, which then has an identity of its own.
+        let set_identity = key.command("XIMPORT IDENTITY").arg(identity.to_string()).take();
+        Writer::new(job, key).apply(vec![set_identity]).await?;
+        Ok(true)
     }
 }
 
