@@ -4,7 +4,6 @@ mod policies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::time::SystemTime;
 
 use redis::Value;
@@ -156,11 +155,6 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// Ends with the last id.
-    pub fn ids_after(&self, id: EntryId) -> Option<RangeInclusive<EntryId>> {
-        Some(id.successor()?..=self.last_id).filter(|span| !span.is_empty())
-    }
-
     /// Accounts for entries that were added to a new stream.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return };
@@ -169,16 +163,6 @@ impl Summary {
         self.newest = Some(last.id);
         self.last_id = last.id;
         self.counters = Some(Counters { added: self.length, max_deleted: EntryId::MIN });
-    }
-
-    /// The stream has no entry up to this id.
-    pub fn last_trimmed(&self) -> EntryId {
-        self.oldest.and_then(EntryId::predecessor).unwrap_or(self.last_id)
-    }
-
-    /// How many entries were ever added. 0 before Redis 7.
-    pub fn added(&self) -> u64 {
-        self.counters.map_or(0, |counters| counters.added)
     }
 
     /// The greatest deleted id, if XSETID has set the last id back below it. Only Redis 7.0 allows that.

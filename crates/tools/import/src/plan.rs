@@ -144,7 +144,7 @@ pub(crate) fn set_deadline(key: &Key, source: &Stream, ahead_ms: i64) -> Cmd {
 ///
 /// The cursor moves back first, and forward only past pending entries that are copied. So wherever the import is interrupted, an entry up
 /// to the target's cursor that is pending only at the source must have been acknowledged at the target. The cursor moves with each
-/// transaction, or a promoted standby would repeat finished jobs after later ones.
+/// transaction, or a copy that is used after an interruption would repeat finished jobs after later ones.
 ///
 /// A new group gets its `policy` at once, because a worker that is already waiting for it would ignore ORDERFIELD and FILTER. The policy
 /// also precedes entries that may be queued, because XNACK queues them only in an ordered group.

@@ -2,7 +2,7 @@
 
 pub(crate) mod kept;
 pub(crate) mod suspension;
-pub(crate) mod tables;
+mod tables;
 
 use rivermark_types::EntryId;
 use tokio::try_join;
@@ -20,8 +20,8 @@ use crate::report::{Findings, Report};
 use crate::server::Server;
 use crate::{plan, read};
 
-pub(crate) const ALL: Span = EntryId::MIN..=EntryId::MAX;
-pub(crate) const POLICIES_PER_TRANSACTION: usize = 100;
+const ALL: Span = EntryId::MIN..=EntryId::MAX;
+const POLICIES_PER_TRANSACTION: usize = 100;
 const UNKNOWN_DEFAULTS: &str = "the removal of policies that only the target has: to tell them from its defaults, the \
                                 target's user needs +xdefault|list";
 
@@ -64,18 +64,11 @@ pub(crate) async fn delayed_page(server: &Server, key: &Key, start: EntryId) -> 
 }
 
 /// Where a reader of delayed entries must stop, or a steady producer would keep it reading forever.
-pub(crate) async fn last_delayed(server: &Server, key: &Key) -> Result<EntryId> {
+async fn last_delayed(server: &Server, key: &Key) -> Result<EntryId> {
     let command = key.command("XREVRANGE").arg(&["+", "-", "COUNT", "1", "DELAYED"]).take();
     let Some(reply) = if_supported(server.query(key, command).await)? else { return Ok(EntryId::MAX) };
     let last = list(reply)?.pop().map(Entry::parse).transpose()?;
     Ok(last.map_or(EntryId::MIN, |entry| entry.id))
-}
-
-pub(crate) async fn has_delayed(server: &Server, key: &Key) -> Result<bool> {
-    match last_delayed(server, key).await {
-        Err(Fault::ConcurrentChange(_)) => Ok(false),
-        last => Ok(last? > EntryId::MIN),
-    }
 }
 
 /// Removes the entries that the source has too, delayed or not. They must be in order.
@@ -100,7 +93,7 @@ pub(crate) fn policy_command(job: &Job<'_>, key: &Key, source: &Summary, group: 
     job.queues.is_suspended(key).then(|| policy.command(key, Some(group), local_ms()))
 }
 
-pub(crate) async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies) -> Result<()> {
+async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies) -> Result<()> {
     let Writer { job, key, .. } = writer;
     let wanted = &source.policies;
     let now_ms = local_ms();

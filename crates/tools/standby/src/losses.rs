@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::reply::{Malformed, Reply};
-use crate::sites::{Done, Site, Sites, ask};
 
 /// Begins the text of [`LossCounters`], which is thus never empty.
 const COUNTERS_FORMAT: &str = "v1";
@@ -124,16 +123,6 @@ pub struct Position {
 }
 
 impl Position {
-    /// Asks the source for its position, and whether it still has the cursor's stamps.
-    pub(crate) async fn read<S: Sites>(
-        sites: &S,
-        cursor: &Cursor,
-        databases: Option<&[u32]>,
-    ) -> Done<S, Self> {
-        let reply = ask(sites, Site::Source, "CHANGES", cursor.words()).await?;
-        Ok(Self::parse(&reply, |database| databases.is_none_or(|all| all.contains(&database)))?)
-    }
-
     /// Reads a reply to XSTANDBY CHANGES. It leaves out the losses of databases that are not selected.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ pub enum Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed(pub &'static str);
 
-/// Each of these methods fails if the reply has another shape.
+/// Reads the reply as one shape. Each method fails if it has another.
 impl Reply {
     pub fn bytes(&self) -> Result<&Bytes, Malformed> {
         if let Self::String(bytes) = self { Ok(bytes) } else { Err(Malformed("a string")) }

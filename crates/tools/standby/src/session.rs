@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 use crate::losses::{Loss, Position};
 use crate::role::CopySource;
-use crate::sites::{Done, Failure, Site, Sites, ask};
+use crate::sites::{Done, Failure, Site, Sites, ask, read_position};
 use crate::start::{Facts, Start};
 
 /// Bounds a problem or a warning, which may quote a long key.
@@ -128,7 +128,7 @@ impl Session {
         if self.loss.get().is_none() && *last_poll <= begun_before {
             self.polls_begun.update(|count| count + 1);
             let earlier = self.position.borrow().clone();
-            let position = Position::read(sites, &earlier.cursor, self.databases.as_deref()).await?;
+            let position = read_position(sites, &earlier.cursor, self.databases.as_deref()).await?;
             match position.loss_since(&earlier) {
                 Some(loss) => self.loss.set(Some(loss)),
                 None => *self.position.borrow_mut() = position,
@@ -298,8 +298,8 @@ mod tests {
     }
 
     fn begin(start: Start) -> (FakeSites, Session) {
-        let mut facts = Facts::default();
-        facts.position = Position::parse(&changes("a", &[ROW]), |_| true).expect("a valid reply");
+        let position = Position::parse(&changes("a", &[ROW]), |_| true).expect("a valid reply");
+        let facts = Facts { position, ..Facts::default() };
         let sites = FakeSites { shard: Cell::new(ROW), received: RefCell::default() };
         (sites, Session::new(&facts, start, String::new(), String::new()))
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::point::PointError;
 
-use crate::losses::Loss;
+use crate::losses::{Cursor, Loss, Position};
 use crate::messages::{open_reply, seal};
 use crate::reply::{Malformed, Reply};
 
@@ -71,6 +71,16 @@ pub(crate) async fn ask<S: Sites>(
     let mut command = vec![Bytes::from("XSTANDBY"), subcommand.into()];
     command.extend(arguments.into_iter().map(Bytes::from));
     sites.send(site, command).await.map_err(Failure::Site)
+}
+
+/// Asks the source for its position, and whether it still has the cursor's stamps.
+pub(crate) async fn read_position<S: Sites>(
+    sites: &S,
+    cursor: &Cursor,
+    databases: Option<&[u32]>,
+) -> Done<S, Position> {
+    let reply = ask(sites, Site::Source, "CHANGES", cursor.words()).await?;
+    Ok(Position::parse(&reply, |database| databases.is_none_or(|all| all.contains(&database)))?)
 }
 
 /// Sends a subcommand of XSTANDBY whose request is binary. The patterns are arguments of their own, so that the server can check them

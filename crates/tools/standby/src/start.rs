@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::losses::{Loss, LossCounters, Position};
 use crate::role::{Role, RoleInfo};
-use crate::sites::{Done, Failure, Site, Sites};
+use crate::sites::{Done, Failure, Site, Sites, read_position};
 
 /// What both sites say before a follower starts.
 #[derive(Clone, Debug, Default)]
@@ -15,7 +15,7 @@ pub struct Facts {
     pub(crate) position: Position,
     /// The selected databases, or `None` for all.
     pub(crate) databases: Option<Vec<u32>>,
-    target_has_keys: bool,
+    pub(crate) target_has_keys: bool,
 }
 
 /// What the operator has asked for.
@@ -60,7 +60,7 @@ impl Facts {
         let command = vec![Bytes::from("INFO"), "keyspace".into()];
         let keyspace = sites.send(Site::Standby, command).await.map_err(Failure::Site)?.text()?;
         let target = RoleInfo::read(sites, Site::Standby).await?;
-        let position = Position::read(sites, &target.cursor, databases.as_deref()).await?;
+        let position = read_position(sites, &target.cursor, databases.as_deref()).await?;
         let mut source = RoleInfo::read(sites, Site::Source).await?;
         // If two clusters have answered, the session must watch the one whose losses it knows.
         source.cluster_id.clone_from(&position.cluster_id);

@@ -5,11 +5,10 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use redis::Value;
-use rivermark_commands::policy::{Filter, Notation};
 use rivermark_types::glob::{glob_matches, is_literal};
 
 use super::{ApproxTime, Info, Key, Name, bytes, count, integer};
-use crate::fault::{Fault, Result};
+use crate::fault::Result;
 
 /// Each option with the value that switches it off.
 type Known = [(&'static str, &'static str)];
@@ -36,11 +35,6 @@ const OF_GROUP: &Known = &[
     ("orderpath", ""),
     ("filterpath", ""),
 ];
-
-const ORDER_OPTIONS: [&str; 2] = ["orderfield", "orderpath"];
-const FILTER_OPTIONS: [&str; 2] = ["filter", "filterpath"];
-/// These remove fewer entries with a greater value, and none if they are switched off.
-const RETENTION_OPTIONS: [&str; 3] = ["retain-age", "retain-bytes", "retain-acked"];
 
 /// The options that are switched on, with their values as commands take them.
 type Options = BTreeMap<&'static str, Vec<u8>>;
@@ -102,10 +96,6 @@ impl Policies {
         self.by_owner.is_empty() && self.delayed == 0
     }
 
-    pub fn may_delay(&self) -> bool {
-        self.delayed > 0 || self.delay_field().is_some()
-    }
-
     pub fn delay_field(&self) -> Option<&Vec<u8>> {
         self.option(None, "delay-field")
     }
@@ -120,75 +110,6 @@ impl Policies {
 
     fn option(&self, group: Option<&Name>, name: &str) -> Option<&Vec<u8>> {
         self.by_owner.get(&group.cloned())?.options.get(name)
-    }
-
-    pub fn is_ordered(&self, group: &Name) -> bool {
-        ORDER_OPTIONS.iter().any(|name| self.option(Some(group), name).is_some())
-    }
-
-    pub fn filter(&self, group: &Name) -> Result<Option<Filter<'_>>> {
-        let parse = |name, notation| self.option(Some(group), name).map(|text| Filter::parse(text, notation));
-        let filter = parse("filter", Notation::Field).or_else(|| parse("filterpath", Notation::Path));
-        filter.transpose().map_err(|_| Fault::Malformed("a filter"))
-    }
-
-    /// Gives a group the order that it has in `source`, unless it has none there. Returns whether that changes anything.
-    pub fn copy_order(&mut self, source: &Self, group: &Name) -> bool {
-        source.is_ordered(group) && self.copy_options(source, group, ORDER_OPTIONS)
-    }
-
-    pub fn copy_filter(&mut self, source: &Self, group: &Name) {
-        self.copy_options(source, group, FILTER_OPTIONS);
-    }
-
-    /// A group without a policy also gets the source's other options, except for its filter.
-    fn copy_options(&mut self, source: &Self, group: &Name, names: [&'static str; 2]) -> bool {
-        if names.iter().all(|name| self.option(Some(group), name) == source.option(Some(group), name)) {
-            return false;
-        }
-        let policy = self.by_owner.entry(Some(group.clone())).or_insert_with_key(|owner| {
-            let mut policy = source.by_owner[owner].clone();
-            policy.options.retain(|name, _| !FILTER_OPTIONS.contains(name));
-            policy
-        });
-        for name in names {
-            policy.set(name, source.option(Some(group), name));
-        }
-        true
-    }
-
-    /// The options that can keep an undelivered entry from a group: retention and filters. Each comes with its owner and its value.
-    pub fn removing_options(&self) -> Vec<impl Hash> {
-        let all =
-            self.by_owner.iter().flat_map(|(owner, it)| it.options.iter().map(move |option| (owner, option)));
-        all.filter(|(_, (name, _))| RETENTION_OPTIONS.contains(name) || FILTER_OPTIONS.contains(name))
-            .collect()
-    }
-
-    fn limit(&self, name: &str) -> Option<u64> {
-        String::from_utf8_lossy(self.option(None, name)?).parse().ok()
-    }
-
-    /// RETAIN-BYTES, if it may remove unfinished jobs.
-    pub fn hard_byte_limit(&self) -> Option<u64> {
-        self.limit("retain-bytes").filter(|_| self.option(None, "full-error").is_none())
-    }
-
-    pub fn removes_acked(&self) -> bool {
-        self.option(None, "retain-acked").is_some()
-    }
-
-    /// The policy of the copy's stream, changed to keep all entries that this one keeps. `None` if it does so already.
-    pub fn raise_retention_of(&self, copy: &Self) -> Option<Policy> {
-        let present = copy.by_owner.get(&None).cloned().unwrap_or_default();
-        let mut raised = present.clone();
-        for name in RETENTION_OPTIONS {
-            if self.limit(name).unwrap_or(u64::MAX) > copy.limit(name).unwrap_or(u64::MAX) {
-                raised.set(name, self.option(None, name));
-            }
-        }
-        raised.set("full-error", self.option(None, "full-error").or(copy.option(None, "full-error")));
-        (raised != present).then_some(raised)
     }
 
     /// The policies that a copy lacks, or has with other options.
@@ -227,13 +148,6 @@ impl Policies {
 }
 
 impl Policy {
-    fn set(&mut self, option: &'static str, value: Option<&Vec<u8>>) {
-        match value {
-            Some(value) => self.options.insert(option, value.clone()),
-            None => self.options.remove(option),
-        };
-    }
-
     /// A path replaces the option for a field, and the reverse, so a command has only one of the two.
     fn sends(&self, option: &str) -> bool {
         match option {
