@@ -2,11 +2,11 @@
 
 use std::process::ExitCode;
 
-use anyhow::ensure;
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use rivermark_import::TEMPORARY_SUFFIX;
 use rivermark_input::ConnectionArguments;
-use rivermark_inspect::{ListRequest, Listing, StreamColumn, StreamRow, Text};
+use rivermark_inspect::{CommandReply, ListRequest, Listing, StreamColumn, StreamRow, Text};
 use rivermark_output::{human, say, say_err};
 
 use crate::change::send;
@@ -40,6 +40,11 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
                  except to keys that the follower's --match, --exclude or --db left out. Those are missing or out of date.",
                 human::utc(complete_at)
             );
+            if let Err(error) = report_copy_by_key(client).await {
+                say_err!(
+                    "rivermark: warning: cannot find out whether the copy is one instant of the source: {error:#}"
+                );
+            }
         }
         say!(
             "Keep all programs away from the old site. When it is back, run `rivermark import --standby --resync` towards it."
@@ -51,6 +56,22 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
         }
         Ok(Verdict::Done)
     })
+}
+
+/// Warns of a copy that was made key by key. It asks after the promotion, because a follower can switch to points until then.
+async fn report_copy_by_key(client: &Client) -> anyhow::Result<()> {
+    let command = ["XSTANDBY", "INFO"].map(Text::of).into();
+    let CommandReply::Numbers(info) = send(client, 0, command).await? else {
+        bail!("the node's reply has no fields")
+    };
+    if *info.get("copied-by-key").context("the node does not say")? != 0 {
+        say!(
+            "The copy was made key by key, so it is not one instant of the source: some keys are from later than that time. A transaction \
+             can be partial, and a job that was being moved between keys can be in both or in neither. Check the data that spans several \
+             keys before you start your programs."
+        );
+    }
+    Ok(())
 }
 
 async fn report_temporary_names(client: &Client) -> anyhow::Result<()> {

@@ -6,7 +6,7 @@ use rivermark_output::human;
 
 use crate::backend::User;
 
-const ALLOWED: [&str; 13] = [
+const ALLOWED: [&str; 14] = [
     "XADD",
     "XREADGROUP",
     "XACK",
@@ -19,6 +19,7 @@ const ALLOWED: [&str; 13] = [
     "XGROUP DELCONSUMER",
     "ACL SETUSER",
     "ACL DELUSER",
+    "XSTANDBY INFO",
     "XSTANDBY PROMOTE",
 ];
 const BODY_BYTES_MAX: usize = 64 << 20;

@@ -1,5 +1,7 @@
 //! The requests and responses of `/v1/commands`, `/v1/preview` and `/v1/users`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::entry::Entry;
@@ -25,6 +27,8 @@ pub enum CommandReply {
     Count(u64),
     /// An entry that was deleted while it was pending has no fields.
     Entries(Vec<Entry>),
+    /// The fields of XSTANDBY INFO that are numbers.
+    Numbers(BTreeMap<String, i64>),
     /// One of several commands was rejected.
     Error(String),
 }
@@ -35,7 +39,7 @@ impl CommandReply {
             Self::Added(_) => 1,
             Self::Count(count) => *count,
             Self::Entries(entries) => entries.len() as u64,
-            Self::Error(_) => 0,
+            Self::Numbers(_) | Self::Error(_) => 0,
         }
     }
 }

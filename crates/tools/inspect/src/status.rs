@@ -316,6 +316,9 @@ pub struct StandbyStatus {
     /// What the follower has found that needs a person, although it goes on copying. Empty if there is nothing.
     #[serde(default)]
     pub warning: String,
+    /// Whether the copy was made key by key, and so is not one instant of the source.
+    #[serde(default)]
+    pub is_copied_by_key: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,7 +26,7 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     findings.extend(status.nodes.iter().flat_map(|node| pressure_findings(status, node.id)));
     findings.extend(status.routers.iter().flat_map(|router| router.findings.clone()));
     findings.extend(status.has_unfinished_restore.then(unfinished_restore));
-    findings.extend(status.standby.as_ref().and_then(super::standby::finding));
+    findings.extend(status.standby.iter().flat_map(super::standby::findings));
     findings.extend(status.archive.as_ref().and_then(super::archive::finding));
     findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));
     findings.extend(redundancy::check_links(status));

@@ -12,7 +12,7 @@ use rivermark_wire::peer as wire;
 const SILENT_MS_MAX: u64 = 15_000;
 const AGE_MS_MAX: u64 = 30_000;
 
-/// `None` unless the cluster is a standby, and this node has a replica of shard 0.
+/// Returns the follower's last report. `None` unless the cluster is a standby, and this node has a replica of shard 0.
 pub(crate) fn local_progress(raft: &RaftNode) -> Option<wire::CopyProgress> {
     let progress = raft.with_metadata(|machine| {
         machine.topology().standby().is_read_only().then(|| machine.copy_progress().clone())
@@ -22,12 +22,13 @@ pub(crate) fn local_progress(raft: &RaftNode) -> Option<wire::CopyProgress> {
         complete_at_ms: progress.complete_at.map(UnixMillis::get),
         age_ms: progress.age_ms(now),
         silent_ms: now.since_ms(progress.reported_at),
+        is_copied_by_key: progress.complete_at.is_some() && progress.point == 0,
         problem: progress.problem,
         warning: progress.warning,
     })
 }
 
-/// `latest` has the most advanced replica of each shard.
+/// Describes the copy, if the cluster is a standby. `latest` has the most advanced replica of each shard.
 pub(super) fn status(topology: &Topology, latest: &[&wire::ReplicaStatus]) -> Option<StandbyStatus> {
     let standby = topology.standby();
     if !standby.is_read_only() {
@@ -44,6 +45,7 @@ pub(super) fn status(topology: &Topology, latest: &[&wire::ReplicaStatus]) -> Op
         follower_silent_ms: progress.map(|it| it.silent_ms),
         problem: progress.map(|it| it.problem.clone()).unwrap_or_default(),
         warning: progress.map(|it| it.warning.clone()).unwrap_or_default(),
+        is_copied_by_key: progress.is_some_and(|it| it.is_copied_by_key),
     })
 }
 
@@ -65,7 +67,22 @@ pub(super) fn hint(status: &StandbyStatus) -> Finding {
     )
 }
 
-pub(super) fn finding(status: &StandbyStatus) -> Option<Finding> {
+pub(super) fn findings(status: &StandbyStatus) -> impl Iterator<Item = Finding> {
+    finding(status).into_iter().chain(status.is_copied_by_key.then(not_one_instant))
+}
+
+fn not_one_instant() -> Finding {
+    Finding::new(
+        "standby-not-one-instant",
+        "the standby's copy was made key by key, so it is not one instant of its source: after a promotion, keys can be from different \
+         times",
+        "run the follower of this release, `rivermark import --standby`, which switches the copy to points. If the standby lacks the \
+         room for that, add some, or run the follower once with --resync",
+    )
+}
+
+/// Reports an unfinished promotion, or what is wrong with the follower or the age of the copy.
+fn finding(status: &StandbyStatus) -> Option<Finding> {
     if status.is_promoting {
         let advice = "if `rivermark promote` is no longer running, run it again";
         return Some(Finding::new(
@@ -111,7 +128,7 @@ pub(super) fn finding(status: &StandbyStatus) -> Option<Finding> {
     ))
 }
 
-/// `latest` has the most advanced replica of each shard.
+/// Names the streams that an import has suspended. `latest` has the most advanced replica of each shard.
 pub(super) fn suspension_hint(latest: &[&wire::ReplicaStatus]) -> Option<Finding> {
     let wire::Key { database, name } =
         latest.iter().find_map(|replica| replica.importing_example.as_ref())?;

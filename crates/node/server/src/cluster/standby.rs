@@ -252,6 +252,9 @@ async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {
         Role::Standby { .. } => "standby",
         Role::Promoting => "promoting",
     };
+    // A promotion forgets the point of the copy, but the topology then has that of its completion.
+    let point = if standby.is_read_only() { progress.point } else { standby.point };
+    let is_copied_by_key = progress.complete_at.is_some() && point == 0;
     Ok(Frame::fields([
         ("role", Frame::literal(role)),
         ("epoch", number(standby.assigned.epoch)),
@@ -265,6 +268,7 @@ async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {
         ("promoted-at", time(standby.promoted_at)),
         ("cursor", Frame::text(&progress.cursor)),
         ("point", number(progress.point)),
+        ("copied-by-key", number(is_copied_by_key.into())),
     ]))
 }
 

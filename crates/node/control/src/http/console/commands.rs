@@ -21,7 +21,10 @@ pub(super) async fn run(node: &Node, spec: &CommandSpec, parsed: Parsed) -> Resu
         }
         Parsed::Node(NodeCommand::Queue(request)) => queue::execute(node, request).await.map(number),
         Parsed::Node(NodeCommand::Standby(request)) => {
-            standby::execute(&node.cluster, &node.shards, &*node.health, *request).await.map(number)
+            match standby::execute(&node.cluster, &node.shards, &*node.health, *request).await {
+                Ok(Frame::Map(fields)) => return Ok(numbers(fields)),
+                other => other.map(number),
+            }
         }
         Parsed::Node(NodeCommand::Acl(AclCommand::SetUser(change))) => {
             acl::change_user(node, &change).await.map(|()| 1)
@@ -36,6 +39,16 @@ pub(super) async fn run(node: &Node, spec: &CommandSpec, parsed: Parsed) -> Resu
 
 fn number(frame: Frame) -> i64 {
     if let Frame::Integer(count) = frame { count } else { 0 }
+}
+
+fn numbers(fields: Vec<(Frame, Frame)>) -> CommandReply {
+    let named_number = |field| match field {
+        (Frame::Bulk(name), Frame::Integer(number)) => {
+            Some((String::from_utf8_lossy(&name).into_owned(), number))
+        }
+        _ => None,
+    };
+    CommandReply::Numbers(fields.into_iter().filter_map(named_number).collect())
 }
 
 pub(super) async fn run_all(node: &Node, all: Vec<Parsed>) -> Result<Vec<CommandReply>, Failure> {

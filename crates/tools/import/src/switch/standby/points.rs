@@ -23,9 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the standby's copy was made key by key, so it is not one instant, and the standby lacks the room to hold its first point beside \
-     it. The copy is unchanged and can be promoted, but is no longer updated. Free or add up to {} of maxmemory and of disk space, and \
-     start the follower again. Or run the import once with --resync, which needs no room for a second copy, but leaves the copy \
-     incomplete while it runs",
+     it. The copy is unchanged and can be promoted, but is no longer updated. Give the standby up to {} of free maxmemory and disk \
+     space, and start the follower again. Or run the import once with --resync, which needs no room for a second copy",
     human::bytes(*.source_bytes)
 )]
 pub(super) struct NoRoom {
