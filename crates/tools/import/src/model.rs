@@ -4,10 +4,10 @@ mod policies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::time::SystemTime;
 
 use redis::Value;
+use rivermark_standby::Reply;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 use rivermark_types::{EntryId, StreamIdentity, StreamUid};
 
@@ -155,11 +155,6 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// Ends with the last id.
-    pub fn ids_after(&self, id: EntryId) -> Option<RangeInclusive<EntryId>> {
-        Some(id.successor()?..=self.last_id).filter(|span| !span.is_empty())
-    }
-
     /// Accounts for entries that were added to a new stream.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return };
@@ -168,16 +163,6 @@ impl Summary {
         self.newest = Some(last.id);
         self.last_id = last.id;
         self.counters = Some(Counters { added: self.length, max_deleted: EntryId::MIN });
-    }
-
-    /// The stream has no entry up to this id.
-    pub fn last_trimmed(&self) -> EntryId {
-        self.oldest.and_then(EntryId::predecessor).unwrap_or(self.last_id)
-    }
-
-    /// How many entries were ever added. 0 before Redis 7.
-    pub fn added(&self) -> u64 {
-        self.counters.map_or(0, |counters| counters.added)
     }
 
     /// The greatest deleted id, if XSETID has set the last id back below it. Only Redis 7.0 allows that.
@@ -316,6 +301,17 @@ fn is_text(reply: &Value, wanted: &str) -> bool {
         Value::SimpleString(text) => text == wanted,
         _ => false,
     }
+}
+
+/// Converts a reply for `rivermark_standby`.
+pub(crate) fn plain(reply: Value) -> Result<Reply> {
+    Ok(match reply {
+        Value::Nil => Reply::Null,
+        Value::Okay => Reply::String("OK".into()),
+        Value::Int(number) => Reply::Integer(number),
+        Value::Array(items) => Reply::List(items.into_iter().map(plain).collect::<Result<_>>()?),
+        other => Reply::String(bytes(other)?.into()),
+    })
 }
 
 pub(crate) fn list(reply: Value) -> Result<Vec<Value>> {
