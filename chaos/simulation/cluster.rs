@@ -1,5 +1,6 @@
 //! Simulated nodes. Each is a whole node of the product, with its own disk and clock.
 
+pub mod memory;
 mod spec;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -342,6 +343,7 @@ impl Machine {
         let platform = Platform {
             fs: Arc::new(TriggeringDisk { disk: self.files(), cut: Arc::clone(&self.power_cut) }),
             clock: Arc::new(SkewedClock(Arc::clone(&self.skew_ms))),
+            memory_meter: Arc::new(memory::SimulatedMemory::default()),
             dialer: Arc::new(SimulatedDialer),
             secret: None,
             log,

@@ -21,6 +21,7 @@ use rivermark_server::node::disk_limit::DiskLimit;
 use rivermark_server::node::memory_limit::MemoryLimit;
 use rivermark_server::node::saves::Saves;
 use rivermark_server::process::clock::unix_time;
+use rivermark_server::process::memory_meter::MemoryMeter;
 use rivermark_server::process::shutdown_signals::ShutdownSignals;
 use rivermark_server::security::tls::Certificates;
 use rivermark_server::telemetry::Telemetry;
@@ -59,6 +60,7 @@ impl Node {
         host: Arc<ShardHost>,
         shard_clients: Arc<ShardClients>,
         certificates: Option<Arc<Certificates>>,
+        memory_meter: Arc<dyn MemoryMeter>,
         default_history_memory: u64,
     ) -> Arc<Self> {
         let config = Arc::new(config);
@@ -107,7 +109,7 @@ impl Node {
         // A simulation must be able to repeat it.
         let seed = Random::new(cluster.raft.now().get()).number() ^ cluster.id().get();
         let shards = Shards::new(shard_clients, host, cluster.watch_topology(), seed);
-        let memory = Arc::new(MemoryLimit::new(Arc::clone(&config), default_history_memory));
+        let memory = Arc::new(MemoryLimit::new(Arc::clone(&config), memory_meter, default_history_memory));
         let data_path = Arc::new(rivermark_server::node::Node {
             config: Arc::clone(&config),
             cluster: Arc::clone(&cluster),

@@ -1,6 +1,6 @@
 //! A node's environment: a real machine, or a simulated one.
 //!
-//! Commands get their threads, files, sockets and clocks only from here. So a simulation runs the same node.
+//! Commands get their threads, files, sockets, clocks and measurements of memory only from here. So a simulation runs the same node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use rivermark_config::{Config, HISTORY_MEMORY_MIN};
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
 use rivermark_raft::{Dialer, HistoryOptions, ScrubOptions, TcpDialer};
 use rivermark_server::process::clock::SystemClock;
+use rivermark_server::process::memory_meter::{KernelMemoryMeter, MemoryMeter};
 use rivermark_server::process::reexec::ReexecOnPanic;
 use rivermark_server::process::socket::{AnyListener, listen};
 use rivermark_server::process::{open_files, usage};
@@ -39,6 +40,7 @@ pub struct Listeners {
 pub struct Platform {
     pub fs: SharedFileSystem,
     pub clock: Arc<dyn Clock>,
+    pub memory_meter: Arc<dyn MemoryMeter>,
     /// Connects to other nodes.
     pub dialer: Arc<dyn Dialer>,
     /// The secret that connecting nodes must know. `None` if anyone may connect.
@@ -86,6 +88,7 @@ impl Platform {
         Self {
             fs: Arc::new(OsFileSystem),
             clock: Arc::new(SystemClock),
+            memory_meter: Arc::new(KernelMemoryMeter),
             dialer: dialer(certificates.filter(|_| config.tls_cluster), secret.as_ref()),
             secret,
             log: log_options(config),

@@ -111,6 +111,7 @@ pub fn start_on(
         let counters = Arc::new(Counters::default());
         let secret = platform.secret.clone();
         let default_memory = platform.history.memory_bytes;
+        let memory_meter = Arc::clone(&platform.memory_meter);
         let detects_stalls = platform.dialer.detects_stalls();
         let host = ShardHost::new(Arc::clone(&counters));
         let raft = RaftNode::start(raft_options(&config, &host, platform))
@@ -124,6 +125,7 @@ pub fn start_on(
             Arc::clone(&host),
             clients,
             certificates.clone(),
+            memory_meter,
             default_memory,
         );
         let console = console::open(&node, secret.as_deref());

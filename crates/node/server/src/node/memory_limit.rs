@@ -26,7 +26,8 @@ use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 use crate::node::retained_memory::{RetainedMemory, Sample};
-use crate::process::usage::{self, RealMemory};
+use crate::process::memory_meter::MemoryMeter;
+use crate::process::usage::RealMemory;
 use crate::telemetry::Telemetry;
 
 const MIB: u64 = 1 << 20;
@@ -34,13 +35,12 @@ const ENFORCE_INTERVAL: Duration = Duration::from_millis(100);
 const BOUND_UPDATE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Longer than a round can take, so that holds follow each other without a gap.
 const HOLD_MS: u64 = 800;
-/// A node with less than this in memory is not the cause of low memory on its machine.
-const GUARDED_BYTES_MIN: u64 = 8 * MIB;
-/// How often such a node measures the memory nevertheless, for the limits of scripts.
+/// How often a node with little data measures the memory nevertheless, for the limits of scripts.
 const UNGUARDED_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct MemoryLimit {
     config: Arc<Config>,
+    meter: Arc<dyn MemoryMeter>,
     default_history_memory: u64,
     stored: AtomicU64,
     retained: AtomicU64,
@@ -50,9 +50,10 @@ pub struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    pub fn new(config: Arc<Config>, default_history_memory: u64) -> Self {
+    pub fn new(config: Arc<Config>, meter: Arc<dyn MemoryMeter>, default_history_memory: u64) -> Self {
         Self {
             config,
+            meter,
             default_history_memory,
             stored: AtomicU64::new(0),
             retained: AtomicU64::new(0),
@@ -126,7 +127,7 @@ impl MemoryLimit {
                 shards
                     .host
                     .scripts
-                    .set_spare_memory(usage::real_memory().as_ref().map_or(u64::MAX, spare_bytes));
+                    .set_spare_memory(self.meter.real_memory().as_ref().map_or(u64::MAX, spare_bytes));
             }
             telemetry
                 .stats
@@ -141,7 +142,7 @@ impl MemoryLimit {
         let mut detector = self.detector.lock().await;
         shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
-        let real = if stored >= GUARDED_BYTES_MIN { usage::real_memory() } else { None };
+        let real = if stored >= self.meter.guarded_bytes_min() { self.meter.real_memory() } else { None };
         if let Some(real) = &real {
             shards.host.scripts.set_spare_memory(spare_bytes(real));
         }
@@ -201,12 +202,13 @@ impl MemoryLimit {
         let images = cluster.raft.images();
         let retained = &mut detector.retained;
         // After a flush, an image may keep alive all that the machines had.
-        let is_guarded = resident >= GUARDED_BYTES_MIN || (images.any() && retained.is_measured());
+        let is_guarded =
+            resident >= self.meter.guarded_bytes_min() || (images.any() && retained.is_measured());
         let real = real.filter(|_| is_guarded);
         let real = real.map(|real| RealMemory { available_bytes: real.available_bytes + droppable, ..real });
         match real {
             Some(_) => {
-                let overhead = usage::anonymous_bytes().cast_signed() - resident.cast_signed();
+                let overhead = self.meter.anonymous_bytes().cast_signed() - resident.cast_signed();
                 retained.note(Sample { at: Instant::now(), has_images: images.any(), overhead });
             }
             None => *retained = RetainedMemory::default(),

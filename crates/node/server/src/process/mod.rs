@@ -7,6 +7,7 @@ pub mod data_lock;
 pub mod disk;
 pub(crate) mod linger;
 pub(crate) mod memory;
+pub mod memory_meter;
 pub mod open_files;
 pub mod reexec;
 pub mod shutdown_request;
