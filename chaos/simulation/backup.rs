@@ -1,20 +1,17 @@
 //! Live backups while faults are injected, and a restore and a merge of the last one.
 //!
-//! Every backup that succeeds must be a state that the cluster could have had, as far as the long-lived streams show it.
+//! Every backup that succeeds must be the cluster at one instant, as far as the long-lived streams and the ledger show it.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 use rivermark_backup::InMemoryBackup;
 use rivermark_checkers::accounts::Audit;
-use rivermark_commands::command::{MergeRefusal, MergeResult};
 use rivermark_commands::{NoBlobs, Outcome, Query};
 use rivermark_oracle::queues::Queue;
 use rivermark_oracle::{EventKind, History, Operation};
@@ -25,72 +22,98 @@ use rivermark_workload::replies::field;
 use rivermark_workload::{Connection, Recorder};
 use tokio::time::{sleep, timeout};
 
+use crate::calls::run_until;
 use crate::clients::{STREAMS, connect, note_failure};
-use crate::cluster::{self, ClusterSpec};
 use crate::features::Feature;
+use crate::features::activity::Active;
 use crate::final_checks::{ask, check_invariants};
-use crate::operator::{cluster_id, operator};
+use crate::ledger::{self, Ledger};
+use crate::operator::operator;
 use crate::queues::backup::{all, key, wait_until_resumed};
 use crate::queues::{accounts, backup as of_queues};
-use crate::values;
+use crate::restore::{BackupFile, Restorer};
 use crate::workload::values::ValueClients;
+use crate::{cluster, ranges, values};
 
-const PAUSE_MS_MAX: u64 = 1_500;
+/// The longest pause between two backups.
+const PAUSE_MS_MAX: RangeInclusive<u64> = 700..=10_000;
 /// A backup is aborted after this time, as if its command were killed. The simulated network loses data without closing
 /// connections.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
-const RESTORED_PREFIX: &str = "restored:";
+pub const RESTORED_PREFIX: &str = "restored:";
+const MERGE: [&str; 3] = ["--into", RESTORED_PREFIX, "--merge"];
 
 /// An entry's key and payload, which identify it.
 type EntryKey = (String, String);
 
 pub struct Backups {
     recorder: Arc<Recorder>,
-    nodes: u64,
-    cluster_id: u128,
+    restorer: Restorer,
+    ledger: Option<Rc<Ledger>>,
     seed: u64,
-    /// Each backup that succeeded, with the times at which it began and ended.
-    taken: RefCell<Vec<(Range<u64>, InMemoryBackup)>>,
+    taken: RefCell<Vec<Taken>>,
+}
+
+/// A backup that succeeded.
+struct Taken {
+    /// When it began and ended.
+    span_ns: Range<u64>,
+    /// How many of the ledger's ordered writes it may have.
+    bounds: Option<RangeInclusive<u64>>,
+    backup: Rc<InMemoryBackup>,
 }
 
 impl Backups {
-    /// `None` if the seed takes no backups.
-    ///
-    /// # Errors
-    /// If the first node does not reply.
-    pub async fn new(recorder: Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Result<Option<Rc<Self>>> {
-        let nodes = spec.nodes;
-        if !spec.has(Feature::Backups) {
-            return Ok(None);
-        }
-        let cluster_id = cluster_id().await?;
-        Ok(Some(Rc::new(Self { recorder, nodes, cluster_id, seed, taken: RefCell::default() })))
+    pub fn new(recorder: Arc<Recorder>, restorer: Restorer, ledger: Option<Rc<Ledger>>, seed: u64) -> Self {
+        Self { recorder, restorer, ledger, seed, taken: RefCell::default() }
     }
 
     /// Takes backups until `is_over`. They may fail.
-    pub async fn run(self: Rc<Self>, is_over: impl Fn() -> bool) {
-        let mut random = StdRng::seed_from_u64(self.seed.rotate_left(53));
+    pub async fn run(&self, is_over: impl Fn() -> bool) {
+        let pause_ms_max = ranges::draw(PAUSE_MS_MAX);
         while !is_over() {
             if let Err(error) =
                 timeout(ATTEMPT_TIMEOUT, self.take()).await.unwrap_or_else(|late| Err(late.into()))
             {
                 note_failure(&format!("a backup failed: {error:#}"));
             }
-            sleep(Duration::from_millis(random.random_range(0..PAUSE_MS_MAX))).await;
+            run_until(&is_over, sleep(ranges::up_to_ms(pause_ms_max))).await;
         }
     }
 
+    pub fn latest(&self) -> Option<Rc<InMemoryBackup>> {
+        self.taken.borrow().last().map(|taken| Rc::clone(&taken.backup))
+    }
+
+    /// Takes a backup, if none has succeeded during the faults. The ledger must still have its keys.
+    ///
+    /// # Errors
+    /// If the repaired cluster cannot be backed up.
+    pub async fn ensure_one(&self) -> Result<()> {
+        if self.latest().is_none() {
+            self.take().await.context("cannot back up the repaired cluster")?;
+        }
+        Ok(())
+    }
+
     async fn take(&self) -> Result<()> {
+        let _active = Active::new(Feature::Backups);
         let began_ns = self.recorder.now_ns();
-        let backup = InMemoryBackup::take(operator(self.cluster_id, self.nodes)).await?;
-        self.taken.borrow_mut().push((began_ns..self.recorder.now_ns(), backup));
+        let acknowledged = self.ledger.as_ref().map_or(0, |ledger| ledger.acknowledged.get());
+        let operator = operator(self.restorer.cluster_id, self.restorer.nodes);
+        let backup = InMemoryBackup::take(operator, ranges::mib_per_second()).await?;
+        self.taken.borrow_mut().push(Taken {
+            span_ns: began_ns..self.recorder.now_ns(),
+            bounds: self.ledger.as_ref().map(|ledger| ledger.bounds_since(acknowledged)),
+            backup: Rc::new(backup),
+        });
         Ok(())
     }
 
     /// Returns the findings about the backups, and about a restore of the last one.
     ///
     /// # Errors
-    /// If the repaired cluster cannot be backed up or restored into.
+    /// If the repaired cluster cannot be restored into.
     pub async fn check(
         &self,
         queues: &[Queue],
@@ -98,18 +121,20 @@ impl Backups {
         values: Option<&ValueClients>,
         machines: &[Arc<cluster::Machine>],
     ) -> Result<Vec<String>> {
-        if self.taken.borrow().is_empty() {
-            self.take().await.context("cannot back up the repaired cluster")?;
-        }
         let taken = self.taken.take();
         let writes = writes(&self.recorder.operations());
         let mut findings = Vec::new();
-        for (span_ns, backup) in &taken {
+        for Taken { span_ns, bounds, backup } in &taken {
             let contents = backup.contents()?;
             let began_ns = span_ns.start;
             let mut found = Vec::from_iter(violation(&writes, began_ns, &entries(&contents)?));
             if let Err(broken) = invariants::check(&contents, &NoBlobs) {
                 found.push(format!("breaks an invariant: {broken}"));
+            }
+            if let Some(bounds) = bounds
+                && let Err(what) = ledger::check_contents(&contents, bounds.clone())
+            {
+                found.push(format!("is not one instant: {what}"));
             }
             if let Some(clients) = values {
                 values::view_backup(clients, span_ns, &contents)?;
@@ -121,10 +146,10 @@ impl Backups {
             findings
                 .extend(found.iter().map(|what| format!("the backup that began at {began_ns} ns {what}")));
         }
-        if let Some((_, last)) = taken.last() {
+        if let Some(Taken { backup: last, .. }) = taken.last() {
             findings.extend(self.restore(last, queues, audits, machines).await?);
             if let Some(clients) = values {
-                findings.extend(values::restore(clients, last, operator(self.cluster_id, self.nodes)).await?);
+                findings.extend(values::restore(clients, last, self.restorer).await?);
                 check_invariants(machines, "after a restore of values");
             }
         }
@@ -142,21 +167,19 @@ impl Backups {
         let audited: Vec<_> = audits.iter().flat_map(|audit| accounts::saved(&contents, audit)).collect();
         let with_policies =
             queues.iter().map(|queue| &*queue.key).chain(audited.iter().map(|saved| saved.key));
-        let keys: Vec<_> = STREAMS.iter().copied().chain(with_policies).map(key).collect();
-        let restored =
-            backup.restore(operator(self.cluster_id, self.nodes), &keys, RESTORED_PREFIX.as_bytes());
+        let keys: Vec<_> = STREAMS.iter().copied().chain(with_policies).collect();
+        let file = BackupFile::of(backup)?;
+        let restored = self.restorer.run_on(&file, &keys, &["--into", RESTORED_PREFIX]);
         restored.await.context("cannot restore into the repaired cluster")?;
         let mut connection = connect(1).await?;
         let mut findings = Vec::new();
         for name in STREAMS {
             let copy = format!("{RESTORED_PREFIX}{name}");
-            let saved = contents.try_query(contents.last_stamp(), &Query::Dump(key(name)), &NoBlobs)?;
-            match (saved, ask(&mut connection, &["DUMP", &copy]).await?) {
-                (Outcome::Bytes(saved), Wire::Bulk(restored)) if saved == restored => {}
-                _ => findings.push(format!("{copy} differs from {name} in the backup")),
+            if let Err(error) = self.restorer.compare(&contents, &[name], RESTORED_PREFIX).await {
+                findings.push(error.to_string());
             }
             check_invariants(machines, "after a restore");
-            findings.extend(self.undo_mistake(backup, name, &mut connection).await?);
+            findings.extend(self.undo_mistake(&file, name, &mut connection).await?);
             check_invariants(machines, "after a merge");
             ask(&mut connection, &["DEL", &copy]).await?;
         }
@@ -164,7 +187,7 @@ impl Backups {
             let copy = format!("{RESTORED_PREFIX}{}", saved.key);
             findings.extend(accounts::check_restored(&mut connection, &copy, saved).await?);
             if contents.version() >= rivermark_types::versions::MERGED_GROUPS {
-                findings.extend(self.undo_flush(backup, &contents, saved.key, &mut connection).await?);
+                findings.extend(self.undo_flush(&file, &contents, saved.key, &mut connection).await?);
                 check_invariants(machines, "after a merge into new groups");
             }
             ask(&mut connection, &["DEL", &copy]).await?;
@@ -181,34 +204,34 @@ impl Backups {
     /// Deletes a restored copy, creates its groups again as workers would, and merges the backup into it after a dry run.
     async fn undo_flush(
         &self,
-        backup: &InMemoryBackup,
+        file: &BackupFile,
         contents: &Machine,
         name: &str,
         connection: &mut Connection,
     ) -> Result<Option<String>> {
         let copy = format!("{RESTORED_PREFIX}{name}");
-        let keys = [key(name)];
+        let saved_key = key(name);
         let saved = contents
-            .view_of(&keys[0], contents.last_stamp(), &NoBlobs)
+            .view_of(&saved_key, contents.last_stamp(), &NoBlobs)
             .context("the backup has the stream")?;
         let name_of = |group: &GroupView<'_>| String::from_utf8_lossy(group.name.as_bytes()).into_owned();
         ask(connection, &["DEL", &copy]).await?;
         for group in saved.groups() {
             ask(connection, &["XGROUP", "CREATE", &copy, &name_of(&group), "$", "MKSTREAM"]).await?;
         }
-        let merge = |is_dry_run| {
-            backup.merge(operator(self.cluster_id, self.nodes), &keys, RESTORED_PREFIX.as_bytes(), is_dry_run)
+        let merge = async |options: &[&str]| {
+            self.restorer.run_on(file, &[name], options).await.map_err(|error| format!("{error:#}"))
         };
         let before = ask(connection, &["DUMP", &copy]).await?;
-        let plan = merge(true).await?;
-        if ask(connection, &["DUMP", &copy]).await? != before || merge(false).await? != plan {
+        let plan = merge(&[&MERGE[..], &["--dry-run"]].concat()).await;
+        if ask(connection, &["DUMP", &copy]).await? != before || merge(&MERGE).await != plan {
             return Ok(Some(format!(
-                "the dry run for {copy} has changed it, or differs from the merge: {plan:?}"
+                "the dry run for {copy} has changed it, or ends differently from the merge: {plan:?}"
             )));
         }
-        // The backup may have caught the stream during an import.
-        if plan == [MergeResult::Refused(MergeRefusal::Suspended)] {
-            return Ok(None);
+        if let Err(error) = plan {
+            // The backup may have caught the stream during an import.
+            return Ok((!is_suspended(contents, name)).then(|| format!("cannot merge {copy}: {error}")));
         }
         for (group, live) in saved.groups().zip(ask(connection, &["XINFO", "GROUPS", &copy]).await?.items()) {
             let policy = ask(connection, &["XINFO", "POLICY", &copy, &name_of(&group)]).await?;
@@ -225,7 +248,7 @@ impl Backups {
     /// Trims or deletes a restored copy, adds an entry, and merges the backup into it twice.
     async fn undo_mistake(
         &self,
-        backup: &InMemoryBackup,
+        file: &BackupFile,
         name: &str,
         connection: &mut Connection,
     ) -> Result<Option<String>> {
@@ -240,14 +263,18 @@ impl Backups {
         expected
             .extend_from_slice(ask(connection, &["XREVRANGE", &copy, "+", "-", "COUNT", "1"]).await?.items());
         for _ in 0..2 {
-            let operator = operator(self.cluster_id, self.nodes);
-            let results = backup.merge(operator, &[key(name)], RESTORED_PREFIX.as_bytes(), false).await?;
+            self.restorer.run_on(file, &[name], &MERGE).await?;
             if ask(connection, &["XRANGE", &copy, "-", "+"]).await?.items() != expected {
-                return Ok(Some(format!("a merge has not undone {mistake:?}: {results:?}")));
+                return Ok(Some(format!("a merge has not undone {mistake:?}")));
             }
         }
         Ok(None)
     }
+}
+
+fn is_suspended(contents: &Machine, name: &str) -> bool {
+    let policy = contents.try_query(contents.last_stamp(), &Query::XInfoPolicy(key(name), None), &NoBlobs);
+    matches!(policy, Ok(Outcome::StreamPolicy(info)) if info.is_suspended)
 }
 
 fn entries(contents: &Machine) -> Result<BTreeSet<EntryKey>> {

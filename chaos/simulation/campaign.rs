@@ -12,16 +12,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use parking_lot::Mutex;
-use rivermark_checkers::accounts::{AuditCounts, Case};
+use rivermark_checkers::accounts::Case;
 use rivermark_raft::mutants::Mutant;
 use rustix::process::Signal;
 
 use crate::features::{Features, RunId};
-use crate::history::HistoryTotals;
-use crate::outcome::{AUDIT_COUNTS_FILE, FailureKind, TOTALS_FILE};
+use crate::known_failures::KnownFailure;
+use crate::outcome::{FailureKind, TOTALS_FILE, Totals};
 
 /// This many failures are printed in full; the rest are only named.
 const PRINTED_FAILURES_MAX: usize = 5;
+/// The pairs of features that have not met are named if they are no more than this.
+const PRINTED_PAIRS_MAX: usize = 40;
 /// A long campaign reports its progress after this many seeds.
 const PROGRESS_EVERY: usize = 500;
 
@@ -48,6 +50,12 @@ pub struct CampaignArguments {
     /// Fail unless the audits have met every way in which an account changes.
     #[arg(long)]
     every_case: bool,
+    /// Stop once every allowed pair of features has been active at the same time. Fails if the seeds end before that.
+    #[arg(long)]
+    every_pair: bool,
+    /// Stop at the first seed that meets this known failure. Fails if none does.
+    #[arg(long)]
+    known: Option<KnownFailure>,
     /// Inject this bug into the product, and stop at the first seed that detects it. Fails if none does.
     #[arg(long)]
     mutant: Option<Mutant>,
@@ -59,18 +67,13 @@ pub struct CampaignArguments {
     out: PathBuf,
 }
 
-#[derive(Default)]
-struct Totals {
-    history: HistoryTotals,
-    audits: AuditCounts,
-}
-
 struct FailedSeed {
     seed: RunId,
     kind: FailureKind,
     output: String,
 }
 
+/// Runs the seeds, and prints their failures and what they have covered.
 pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     let started = Instant::now();
     let deadline = arguments.minutes.map(|minutes| started + Duration::from_secs_f64(minutes * 60.0));
@@ -85,7 +88,8 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
         loop {
             let index = next.load(Ordering::Relaxed) as usize;
             let is_over = deadline.is_some_and(|deadline| Instant::now() >= deadline)
-                || (arguments.mutant.is_some() && !failed.lock().is_empty());
+                || (arguments.mutant.is_some() && !failed.lock().is_empty())
+                || has_found_all(arguments, &totals.lock());
             if is_over || index >= seeds.len() {
                 return Ok(());
             }
@@ -109,6 +113,21 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     failed.sort_by_key(|failed| failed.seed.seed);
     let took = started.elapsed().as_secs_f64();
     let totals = totals.into_inner();
+    let (known, failed): (Vec<_>, Vec<_>) = failed.into_iter().partition(|it| it.kind == FailureKind::Known);
+    for FailedSeed { seed, output, .. } in &known {
+        println!("seed {seed}: known failure: {}", output.lines().nth(1).unwrap_or_default());
+    }
+    if let Some(wanted) = arguments.known
+        && !totals.known_failures.contains(&wanted)
+    {
+        bail!("none of {ran} seeds has met {wanted:?}. If it is fixed, delete it from known_failures.rs");
+    }
+    if arguments.every_pair && failed.is_empty() && !totals.pairs.missing().is_empty() {
+        bail!(
+            "in {ran} seeds, these were never active at the same time: {}",
+            totals.pairs.missing().join(", ")
+        );
+    }
     if arguments.every_case && failed.is_empty() && !totals.audits.has_every_case() {
         bail!(
             "the audits have missed a case; add a seed, or make it more likely. They had {}",
@@ -121,6 +140,12 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     }
 }
 
+/// Whether a search for pairs or for a known failure can end.
+fn has_found_all(arguments: &CampaignArguments, totals: &Totals) -> bool {
+    (arguments.every_pair && totals.pairs.missing().is_empty())
+        || arguments.known.is_some_and(|wanted| totals.known_failures.contains(&wanted))
+}
+
 fn simulate(
     arguments: &CampaignArguments,
     seed: RunId,
@@ -130,8 +155,7 @@ fn simulate(
     let (code, output) = run_one(arguments, seed, arguments.mutant)?;
     // A run that has crashed or hung leaves none.
     if let Ok(saved) = std::fs::read(directory.join(TOTALS_FILE)) {
-        totals.lock().history += serde_json::from_slice(&saved)?;
-        totals.lock().audits += serde_json::from_slice(&std::fs::read(directory.join(AUDIT_COUNTS_FILE))?)?;
+        *totals.lock() += serde_json::from_slice(&saved)?;
     }
     if arguments.twice && code.is_some() {
         let (_, again) = run_one(arguments, seed, arguments.mutant)?;
@@ -142,22 +166,21 @@ fn simulate(
         println!("deterministic: {}", output.lines().next().unwrap_or_default());
         return Ok(None);
     }
-    if code == Some(0) {
+    let passes = |code| code == Some(0) || code == Some(FailureKind::Known as i32);
+    if code == Some(0) || (arguments.mutant.is_some() && passes(code)) {
         let _ = std::fs::remove_dir_all(directory);
         return Ok(None);
     }
     let kind = code.map_or(Some(FailureKind::Liveness), FailureKind::of_code).unwrap_or(FailureKind::Crash);
     // A stall or a crash counts as detecting the mutant only if the same seed passes without it.
-    if arguments.mutant.is_some()
-        && kind != FailureKind::Safety
-        && run_one(arguments, seed, None)?.0 != Some(0)
+    if arguments.mutant.is_some() && kind != FailureKind::Safety && !passes(run_one(arguments, seed, None)?.0)
     {
         return Ok(None);
     }
     Ok(Some(FailedSeed { seed, kind, output }))
 }
 
-/// Returns the exit code, which is `None` if the simulation hung, and the output.
+/// Runs a seed. Returns the exit code, which is `None` if the simulation hung, and the verdict.
 fn run_one(
     arguments: &CampaignArguments,
     seed: RunId,
@@ -176,7 +199,10 @@ fn run_one(
     let status = command.status().context("starting a simulation")?;
     let has_hung = status.signal() == Some(Signal::XCPU.as_raw());
     let code = (!has_hung).then(|| status.code().unwrap_or(FailureKind::Crash as i32));
-    Ok((code, std::fs::read_to_string(output)?))
+    // The archiver and `restore` print their reports before the verdict.
+    let printed = std::fs::read_to_string(output)?;
+    let verdict = printed.find(&format!("seed {seed}")).map_or("", |start| &printed[start..]);
+    Ok((code, verdict.to_owned()))
 }
 
 fn print_summary(failed: &[FailedSeed], totals: &Totals, ran: u64, took: f64) -> ExitCode {
@@ -188,6 +214,11 @@ fn print_summary(failed: &[FailedSeed], totals: &Totals, ran: u64, took: f64) ->
     }
     if totals.audits.get(Case::Groups) > 0 {
         println!("{}", totals.audits);
+    }
+    let missing = totals.pairs.missing();
+    println!("{}", totals.pairs);
+    if (1..=PRINTED_PAIRS_MAX).contains(&missing.len()) {
+        println!("not: {}", missing.join(", "));
     }
     println!("{}\n{ran} seeds in {took:.0} s: {} failed", totals.history, failed.len());
     let worst = failed.iter().map(|failed| failed.kind).max();

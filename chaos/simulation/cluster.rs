@@ -5,7 +5,9 @@ mod spec;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicI64, AtomicU16, AtomicU32, Ordering};
+use std::ops::RangeInclusive;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,14 +16,17 @@ use rivermark_cluster::Topology;
 use rivermark_config::{Config, DebugAccess, InitialNode, Live};
 use rivermark_control::startup::platform::{Listeners, Platform};
 use rivermark_control::startup::running::Running;
+use rivermark_control::startup::shutdown;
 use rivermark_control::startup::start::start_on;
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_raft::{RaftNode, RaftRole, Replica, ReplicaStatus, ScrubOptions};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::process::clock::unix_ms;
+use rivermark_server::process::shutdown_request::LeadershipTransfer;
 use rivermark_types::{Clock, ShardId, UnixMillis};
 use tokio::time::timeout;
 
+use self::memory::SimulatedMemory;
 use crate::disk::Disk;
 use crate::disk::slow::DiskSpeed;
 use crate::features::Feature;
@@ -29,6 +34,7 @@ use crate::final_checks::broken_invariant;
 use crate::history::HistoryObserver;
 use crate::history::power::{PowerCut, TriggeringDisk};
 use crate::network::{SimulatedDialer, listen};
+use crate::ranges;
 use crate::resharding::progress::SlotState;
 
 pub use spec::ClusterSpec;
@@ -51,6 +57,8 @@ const COMPARE_EVERY: Duration = Duration::from_secs(2);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Simulated time stands still during a scrub, so its rate must not be limited.
 const SCRUB: ScrubOptions = ScrubOptions { bytes_per_second: u64::MAX, interval: Duration::from_millis(500) };
+/// From so little that no stop finishes, to twice the default.
+const SHUTDOWN_MS_MAX: RangeInclusive<u64> = 20..=20_000;
 
 /// The name of a node in the simulated network.
 pub fn name(node: u64) -> String {
@@ -60,6 +68,22 @@ pub fn name(node: u64) -> String {
 /// The address of a node's port, as `host:port`.
 pub fn host(node: u64, port: u16) -> String {
     format!("{}:{port}", name(node))
+}
+
+/// The limits in a node's configuration file. Zero is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    pub maxdisk: u64,
+    pub maxmemory: u64,
+}
+
+/// How full a running node is.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// What counts towards `maxmemory`.
+    pub stored_bytes: u64,
+    pub lacks_disk: bool,
+    pub lacks_memory: bool,
 }
 
 /// The parts of a node that outlive its process.
@@ -77,6 +101,13 @@ pub struct Machine {
     pub disk_speed: DiskSpeed,
     pub history: Mutex<HistoryObserver>,
     pub power_cut: Arc<Mutex<PowerCut>>,
+    /// A change also takes effect in the running node.
+    pub limits: Mutex<Limits>,
+    pub memory: Arc<SimulatedMemory>,
+    /// As last seen.
+    usage: Mutex<Usage>,
+    /// Set from a request to stop gracefully until the process ends.
+    is_stopping: AtomicBool,
     skew_ms: Arc<AtomicI64>,
     /// Why the process exited by itself, if it did.
     exit_reason: Mutex<Option<String>>,
@@ -121,6 +152,10 @@ impl Machine {
             disk_speed: DiskSpeed::default(),
             history: Default::default(),
             power_cut: Default::default(),
+            limits: Default::default(),
+            memory: Default::default(),
+            usage: Default::default(),
+            is_stopping: Default::default(),
             skew_ms: Default::default(),
             exit_reason: Default::default(),
             violation: Default::default(),
@@ -142,6 +177,7 @@ impl Machine {
             resp_tls_address: String::new(),
             http_address: host(id, HTTP_PORT),
         });
+        let limits = *self.limits.lock();
         Config {
             node_id: self.id,
             data_dir: DATA_DIRECTORY.into(),
@@ -165,6 +201,13 @@ impl Machine {
             // Allows a `history-memory` of a few bytes.
             enable_debug_command: DebugAccess::Yes,
             history_memory: Live::new(spec.history.options.memory_bytes),
+            maxdisk: Live::new(limits.maxdisk),
+            maxmemory: Live::new(limits.maxmemory),
+            shutdown_ms_max: if rand::random() {
+                Config::default().shutdown_ms_max
+            } else {
+                ranges::draw(SHUTDOWN_MS_MAX)
+            },
             ..Config::default()
         }
     }
@@ -213,10 +256,25 @@ impl Machine {
         self.disk.lock().crash(unsynced);
         self.exit_reason.lock().take();
         self.running.lock().clear();
+        *self.usage.lock() = Usage::default();
+        self.is_stopping.store(false, Ordering::Relaxed);
         self.history.lock().end_incarnation();
         if *self.power_cut.lock() == PowerCut::Triggered {
             *self.power_cut.lock() = PowerCut::None;
         }
+    }
+
+    /// Makes the process stop gracefully, as SIGTERM does.
+    pub fn request_stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    pub fn usage(&self) -> Usage {
+        *self.usage.lock()
     }
 
     /// Whether its [`PowerCut`] has happened. The process must then be killed.
@@ -299,28 +357,63 @@ impl Machine {
 
     /// Runs the process from its start.
     pub async fn run(self: Arc<Self>) -> turmoil::Result {
-        let reason = match self.start().await {
-            Ok(running) => {
-                let raft = &running.node.cluster.raft;
-                // Simulated nodes do not measure CPU pressure, and both batching modes must be tested.
-                raft.set_cpu_starved(self.id.is_multiple_of(2));
-                if self.spec.has(Feature::SlowDisks) {
-                    tokio::spawn(self.disk_speed.clone().apply_to(Arc::clone(raft)));
-                }
-                let error = loop {
-                    match timeout(POLL_INTERVAL, raft.fatal()).await {
-                        Ok(error) => break error,
-                        Err(_) if self.spec.is_observed => self.observe(raft),
-                        Err(_) => {}
-                    }
-                    *self.topology.lock() = running.node.cluster.topology();
-                };
-                *self.exit_reason.lock() = Some(format!("{:#}", anyhow::Error::from(error)));
-                // Nothing is cleaned up here: the nemesis sees the reason and kills the process.
-                return std::future::pending().await;
+        let configured = *self.limits.lock();
+        match self.start().await {
+            Ok(running) => match self.serve(&running, configured).await {
+                Ok(()) => self.stop(running).await,
+                Err(error) => self.exit(format!("{error:#}")).await,
+            },
+            Err(error) => self.exit(format!("{error:#}")).await,
+        }
+    }
+
+    /// Watches the node until it is asked to stop, or fails.
+    async fn serve(&self, running: &Running, mut configured: Limits) -> anyhow::Result<()> {
+        let node = &running.node.data_path;
+        let raft = &node.cluster.raft;
+        // Simulated nodes do not measure CPU pressure, and both batching modes must be tested.
+        raft.set_cpu_starved(self.id.is_multiple_of(2));
+        if self.spec.has(Feature::SlowDisks) {
+            tokio::spawn(self.disk_speed.clone().apply_to(Arc::clone(raft)));
+        }
+        while !self.is_stopping() {
+            if let Ok(error) = timeout(POLL_INTERVAL, raft.fatal()).await {
+                return Err(error.into());
             }
-            Err(error) => format!("{error:#}"),
-        };
+            if self.spec.is_observed {
+                self.observe(raft);
+            }
+            *self.topology.lock() = node.cluster.topology();
+            *self.usage.lock() = Usage {
+                stored_bytes: node.memory.stored_bytes(),
+                lacks_disk: node.disk.is_short(),
+                lacks_memory: node.memory.check(&node.cluster).is_err(),
+            };
+            // Only a change is passed on, so that CONFIG SET keeps its effect.
+            let limits = *self.limits.lock();
+            if limits != configured {
+                configured = limits;
+                node.config.maxdisk.set(limits.maxdisk);
+                node.config.maxmemory.set(limits.maxmemory);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the node gracefully. Like a real process, it exits after `shutdown-ms-max` in any case.
+    async fn stop(&self, running: Running) -> turmoil::Result {
+        let limit = Duration::from_millis(running.node.config.shutdown_ms_max);
+        // Replicas that shut down must not be read.
+        self.running.lock().clear();
+        let stopping = pin!(shutdown::stop(running, LeadershipTransfer::Wait));
+        match timeout(limit, stopping).await {
+            Ok(()) => self.exit("it has stopped gracefully".to_owned()).await,
+            Err(_) => self.exit(format!("it has not stopped within {limit:?}")).await,
+        }
+    }
+
+    /// Waits for the supervisor, which sees the reason and kills the process. So nothing is cleaned up.
+    async fn exit(&self, reason: String) -> turmoil::Result {
         *self.exit_reason.lock() = Some(reason);
         std::future::pending().await
     }
@@ -333,7 +426,8 @@ impl Machine {
             http: listen(HTTP_PORT)?,
         };
         let log = Options {
-            segment_bytes: if self.spec.has_large_move { 2048 * KIB } else { 256 * KIB },
+            // Each chunk of a move must fit into a segment.
+            segment_bytes: if self.spec.has(Feature::LargeMove) { 2048 * KIB } else { 256 * KIB },
             spare_segments_max: 1,
             cache_bytes: 32 * KIB,
             writer: WriterMode::Inline,
@@ -343,7 +437,7 @@ impl Machine {
         let platform = Platform {
             fs: Arc::new(TriggeringDisk { disk: self.files(), cut: Arc::clone(&self.power_cut) }),
             clock: Arc::new(SkewedClock(Arc::clone(&self.skew_ms))),
-            memory_meter: Arc::new(memory::SimulatedMemory::default()),
+            memory_meter: Arc::clone(&self.memory) as _,
             dialer: Arc::new(SimulatedDialer),
             secret: None,
             log,

@@ -1,20 +1,26 @@
 //! What a run has beside the usual clients and random faults. A run is written as `SEED:NAME+NAME`, with the names of its features
 //! and of at most one scenario. For a bare `SEED`, they are drawn at random.
 
+pub mod activity;
+pub mod exclusions;
+pub mod pairs;
+
 use std::fmt;
 use std::str::FromStr;
 
 use clap::ValueEnum;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
+use serde::{Deserialize, Serialize};
 
 use crate::scenario::Scenario;
 
 /// The name for no feature and no scenario.
 const PLAIN: &str = "plain";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+/// Something that a user can have switched on. Any features run together, except those in [`exclusions`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 pub enum Feature {
     /// Workers on streams with policies.
     Queues,
@@ -43,6 +49,43 @@ pub enum Feature {
     LostEntries,
     /// Scripts, pops, and the other writes that values have from version 10 on. Implies `values`.
     Scripts,
+    /// An archiver stores points.
+    Archiver,
+    /// A follower copies the cluster to a second one, which is promoted at the end.
+    Standby,
+    /// The nodes start at the version of the previous release, and are replaced one by one.
+    Upgrade,
+    /// Shards lose their majority, and are recovered.
+    Recovery,
+    /// Nodes reach `maxdisk`.
+    TightDisk,
+    /// Nodes reach `maxmemory`, and their machines run low on memory.
+    TightMemory,
+    /// Backups are restored beside the clients. Implies `backups`.
+    Restores,
+    /// Nodes stop gracefully, as on SIGTERM, and start again.
+    Restarts,
+    /// The cluster begins with one shard of streams. Some seeds have that anyway.
+    OneShard,
+}
+
+impl Feature {
+    /// The features that only add a check to the end of a run.
+    const FINAL_CHECKS: [Self; 3] = [Self::QueueChecks, Self::SharedFiles, Self::LostEntries];
+
+    fn implies(self) -> Option<Self> {
+        match self {
+            Self::Scripts => Some(Self::Values),
+            Self::Restores => Some(Self::Backups),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Feature {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&name_of(*self))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,10 +100,15 @@ impl Features {
         self.bits & (1 << feature as u32) != 0
     }
 
-    fn add(&mut self, feature: Feature) {
+    fn insert(&mut self, feature: Feature) {
         self.bits |= 1 << feature as u32;
-        if feature == Feature::Scripts {
-            self.add(Feature::Values);
+    }
+
+    /// Inserts a feature, and the one that it implies.
+    fn add(&mut self, feature: Feature) {
+        self.insert(feature);
+        if let Some(implied) = feature.implies() {
+            self.add(implied);
         }
     }
 
@@ -71,39 +119,27 @@ impl Features {
         }
     }
 
+    /// Draws few features for most seeds, whose failures are easier to understand, and many for the others.
     fn draw(seed: u64) -> Self {
-        use Feature::*;
         let mut random = StdRng::seed_from_u64(seed.rotate_left(23));
         let mut features = Self::default();
-        if random.random() {
+        if random.random_ratio(2, 5) {
             features
                 .set_scenario(*Scenario::value_variants().choose(&mut random).expect("there are scenarios"));
-        } else if random.random() {
-            features.add(
-                *[QueueChecks, Erasure, SharedFiles, LostEntries]
-                    .choose(&mut random)
-                    .expect("there are four"),
-            );
+        } else if random.random_ratio(1, 3) {
+            features.add(*Feature::FINAL_CHECKS.choose(&mut random).expect("there are three"));
         }
-        for (feature, one_in) in [
-            (Queues, 4),
-            (Audits, 5),
-            (Values, 4),
-            (Backups, 3),
-            (Reshard, 6),
-            (Goals, 5),
-            (SlowDisks, 10),
-            (Relaxed, 3),
-            (LargeMove, 8),
-        ] {
-            if random.random_ratio(1, one_in)
-                && features.scenario.is_none_or(|scenario| scenario.allows(feature))
-            {
-                features.add(feature);
+        let one_in = *[2, 4, 4, 8].choose(&mut random).expect("there are four");
+        let mut candidates = Feature::value_variants().to_vec();
+        candidates.retain(|feature| !Feature::FINAL_CHECKS.contains(feature));
+        // Of two features that exclude each other, the first stays.
+        candidates.shuffle(&mut random);
+        for feature in candidates {
+            let mut extended = features;
+            extended.add(feature);
+            if random.random_ratio(1, one_in) && exclusions::check(extended).is_ok() {
+                features = extended;
             }
-        }
-        if features.has(Values) && random.random() {
-            features.add(Scripts);
         }
         features
     }
@@ -140,15 +176,7 @@ impl FromStr for Features {
                 }
             }
         }
-        if let Some(scenario) = features.scenario
-            && let Some(feature) = features.iter().find(|feature| !scenario.allows(*feature))
-        {
-            return Err(format!(
-                "the scenario `{}` cannot run with `{}`",
-                name_of(scenario),
-                name_of(feature)
-            ));
-        }
+        exclusions::check(features)?;
         Ok(features)
     }
 }

@@ -60,7 +60,6 @@ pub fn run(arguments: GrowthArguments) -> Result<()> {
         version: rivermark_types::versions::PROTOCOL_VERSION,
         is_observed: false,
         features: Default::default(),
-        has_large_move: false,
     };
     let machines: Vec<Arc<Machine>> = (1..=arguments.nodes).map(|id| Machine::new(id, spec)).collect();
     let mut sim = new_sim(arguments.seed, LATENCY_MAX);

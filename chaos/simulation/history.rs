@@ -1,11 +1,10 @@
 //! History on the simulated disk: its sizes, and the invariants that hold in every run.
 
-pub mod archive;
 pub mod blobs;
-pub mod disk_limit;
 pub mod erasure;
 pub mod files;
 pub mod loss;
+pub mod old_entries;
 pub mod power;
 pub mod sharing;
 

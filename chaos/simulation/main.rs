@@ -3,7 +3,9 @@
 //!
 //! `cargo test` runs a few seeds, and `cargo xtask simulate` many; docs/contributing/simulation.md says what it covers. Start reading at [`run::simulate`].
 
+mod archiver;
 mod backup;
+mod calls;
 mod campaign;
 mod clients;
 mod cluster;
@@ -18,7 +20,9 @@ mod goals;
 mod growth;
 mod history;
 mod idempotence;
-mod memory_limit;
+mod known_failures;
+mod ledger;
+mod limits;
 mod nemesis;
 mod network;
 mod operator;
@@ -26,10 +30,14 @@ mod outcome;
 mod plan;
 mod queues;
 mod quick;
+mod ranges;
 mod redundancy;
 mod resharding;
+mod restarts;
+mod restore;
 mod run;
 mod scenario;
+mod standby;
 mod trials;
 mod upgrade;
 mod users;
@@ -69,7 +77,7 @@ const STACK_BYTES: usize = 64 * 1024 * 1024;
 /// Simulates a cluster under faults, and checks what its clients saw.
 #[derive(Parser)]
 enum Arguments {
-    /// Simulate one seed. The exit code says how it failed: 11 crash, 12 liveness, 13 safety.
+    /// Simulate one seed. The exit code says how it failed: 11 crash, 12 liveness, 13 safety, 15 a known failure.
     One(OneArguments),
     /// Simulate many seeds, each in its own process.
     Many(CampaignArguments),
@@ -151,7 +159,8 @@ fn one(arguments: OneArguments) -> Result<ExitCode> {
         );
         return Ok(ExitCode::from(FailureKind::Crash as u8));
     };
-    outcome.failure = panicked.or(outcome.failure);
+    let known = outcome.known_failure();
+    outcome.failure = panicked.or(outcome.failure).or(known);
     if let Some(directory) = out {
         outcome.save(&directory).with_context(|| format!("writing to {}", directory.display()))?;
     }

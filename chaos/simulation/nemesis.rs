@@ -10,7 +10,7 @@ use crate::copies::DiskCopy;
 use crate::disk::slow::SlowDisk;
 use crate::features::Feature;
 use crate::history::power::Trigger;
-use crate::world::{CLIENTS, DOWN_MS_MAX, Link, RESTART_DELAY, Repair, World};
+use crate::world::{DOWN_MS_MAX, Link, RESTART_DELAY, Repair, World};
 
 const PAUSE_MS_MAX: u64 = 1_500;
 const DURATION_MS_MAX: u64 = 2_500;
@@ -36,6 +36,11 @@ impl Nemesis {
     /// For a scenario. Only the first fault of a run may be a directory copy.
     pub fn without_copies(world: &World) -> Self {
         Self { next: world.now(), copy: None }
+    }
+
+    /// Whether a directory copy is waiting to be restored, so that no node may be disturbed.
+    pub fn holds_copy(&self) -> bool {
+        self.copy.is_some()
     }
 
     /// Injects a fault, if it is time for one. Must be called at every tick.
@@ -114,7 +119,7 @@ fn random_links(world: &mut World) -> Vec<Link> {
     let index = world.random_machine();
     let mut links = world.links_of(index);
     if world.random.random_bool(0.3) {
-        links.push((world.name(index), CLIENTS.to_owned()));
+        links.extend(world.client_links_of(index));
     }
     links
 }

@@ -1,6 +1,8 @@
 //! The result of a run.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter};
+use std::ops::AddAssign;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +17,34 @@ use rivermark_checkers::values::{self, Values};
 use rivermark_oracle::queues::{self, Queue, QueueCounts};
 use rivermark_oracle::{History, Observation, Verdict, check};
 use rivermark_workload::Recorder;
+use serde::{Deserialize, Serialize};
 
 use crate::cluster::ClusterSpec;
 use crate::features::Feature;
+use crate::features::pairs::Pairs;
 use crate::history::HistoryTotals;
+use crate::known_failures::KnownFailure;
 
-/// The file that has a run's [`HistoryTotals`].
+/// The file that has a run's [`Totals`].
 pub const TOTALS_FILE: &str = "totals.json";
-/// The file with a run's [`AuditCounts`].
-pub const AUDIT_COUNTS_FILE: &str = "audit-counts.json";
+
+/// What a run has covered. A search adds it up.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Totals {
+    pub history: HistoryTotals,
+    pub audits: AuditCounts,
+    pub pairs: Pairs,
+    pub known_failures: BTreeSet<KnownFailure>,
+}
+
+impl AddAssign for Totals {
+    fn add_assign(&mut self, other: Self) {
+        self.history += other.history;
+        self.audits += other.audits;
+        self.pairs += other.pairs;
+        self.known_failures.extend(other.known_failures);
+    }
+}
 
 /// The kinds of failure, each with its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,12 +59,14 @@ pub enum FailureKind {
     Safety = 13,
     /// The same seed gave two different runs.
     Nondeterminism = 14,
+    /// The run has met a [`KnownFailure`], and no other.
+    Known = 15,
 }
 
 impl FailureKind {
     /// The kind that an exit code stands for.
     pub fn of_code(code: i32) -> Option<Self> {
-        [Self::Undecided, Self::Crash, Self::Liveness, Self::Safety, Self::Nondeterminism]
+        [Self::Undecided, Self::Crash, Self::Liveness, Self::Safety, Self::Nondeterminism, Self::Known]
             .into_iter()
             .find(|kind| *kind as i32 == code)
     }
@@ -57,6 +80,7 @@ impl fmt::Display for FailureKind {
             Self::Liveness => "liveness",
             Self::Safety => "safety",
             Self::Nondeterminism => "nondeterminism",
+            Self::Known => "known failure",
         })
     }
 }
@@ -94,6 +118,8 @@ pub struct Outcome {
     /// The final state, if the run got that far.
     pub observation: Option<Observation>,
     pub totals: HistoryTotals,
+    pub pairs: Pairs,
+    pub known_failures: BTreeSet<KnownFailure>,
     pub failure: Option<Failure>,
     /// A hash of everything that was sent.
     pub fingerprint: u64,
@@ -138,6 +164,15 @@ impl Outcome {
         }
     }
 
+    /// Describes the known failures that the run has met, if any.
+    pub fn known_failure(&self) -> Option<Failure> {
+        if self.known_failures.is_empty() {
+            return None;
+        }
+        let lines: Vec<String> = self.known_failures.iter().map(ToString::to_string).collect();
+        Some(Failure { kind: FailureKind::Known, what: lines.join("\n") })
+    }
+
     fn audit_counts(&self) -> AuditCounts {
         let mut counts = AuditCounts::default();
         for audit in &self.audits {
@@ -167,8 +202,13 @@ impl Outcome {
         if let Some(values) = &self.values {
             fs::write(directory.join("values.txt"), format!("{values:#?}\n"))?;
         }
-        fs::write(directory.join(AUDIT_COUNTS_FILE), serde_json::to_vec(&self.audit_counts())?)?;
-        fs::write(directory.join(TOTALS_FILE), serde_json::to_vec(&self.totals)?)?;
+        let totals = Totals {
+            history: self.totals,
+            audits: self.audit_counts(),
+            pairs: self.pairs.clone(),
+            known_failures: self.known_failures.clone(),
+        };
+        fs::write(directory.join(TOTALS_FILE), serde_json::to_vec(&totals)?)?;
         fs::write(directory.join("faults.txt"), self.faults.join("\n") + "\n")
     }
 }
@@ -211,6 +251,6 @@ impl fmt::Display for Outcome {
         if self.spec.has(Feature::Reshard) {
             write!(f, "\nresharding: {} migrations, {} full scans", self.migrations, self.scans.scans.len())?;
         }
-        write!(f, "\n{}\n{}", self.spec.history, self.totals)
+        write!(f, "\n{}\n{}\n{}", self.spec.history, self.totals, self.pairs)
     }
 }

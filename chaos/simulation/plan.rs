@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_checkers::keyspace::PipelineOrder;
+use rivermark_types::versions;
 
 use crate::cluster::ClusterSpec;
 use crate::features::{Feature, RunId};
@@ -25,17 +26,14 @@ pub struct Plan {
     pub latency_max: Duration,
     /// How long faults are injected.
     pub faults_for: Duration,
-    /// Whether `maxmemory` is checked at the end.
-    pub limits_memory: bool,
-    /// Whether `maxdisk` is checked at the end.
-    pub limits_disk: bool,
 }
 
 impl Plan {
     pub fn new(RunId { seed, features }: RunId) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let mut nodes = random.random_range(3..=4);
-        let shards = SHARDS[random.random_range(0..SHARDS.len())];
+        let drawn_shards = SHARDS[random.random_range(0..SHARDS.len())];
+        let shards = if features.has(Feature::OneShard) { 1 } else { drawn_shards };
         let latency_max = Duration::from_millis(random.random_range(1..=10));
         let faults_for = Duration::from_millis(random.random_range(6_000..=10_000));
         let lease_reads = random.random();
@@ -47,8 +45,8 @@ impl Plan {
             false if features.has(Feature::Relaxed) => PipelineOrder::Relaxed,
             false => PipelineOrder::Default,
         };
-        let limits_memory = shards > 1 && random.random_ratio(1, 4);
-        let limits_disk = random.random_ratio(1, 10);
+        let version =
+            if features.has(Feature::Upgrade) { versions::PREVIOUS } else { versions::PROTOCOL_VERSION };
         let history = HistorySizes::new(seed);
         let spec = ClusterSpec {
             nodes,
@@ -59,16 +57,21 @@ impl Plan {
             pipeline_order,
             history,
             zones: 0,
-            version: rivermark_types::versions::PROTOCOL_VERSION,
+            version,
             is_observed: true,
             features,
-            // The move's log segments would take most of `maxdisk`.
-            has_large_move: features.has(Feature::LargeMove) && !limits_disk,
         };
         let spec = if features.has(Feature::Goals) { goals::fit(spec) } else { spec };
         let scenario = features.scenario;
         let spec = scenario.map_or(spec, |scenario| scenario.fit(spec));
-        Self { seed, spec, scenario, latency_max, faults_for, limits_memory, limits_disk }
+        Self { seed, spec, scenario, latency_max, faults_for }
+    }
+
+    /// Whether the source of a standby may lose writes, or be replaced by another cluster.
+    pub fn may_lose_writes(&self) -> bool {
+        use Scenario::{ForeignDisk, RecoveryWithHiddenDamage, Rollback};
+        self.spec.has(Feature::Recovery)
+            || matches!(self.scenario, Some(Rollback | RecoveryWithHiddenDamage | ForeignDisk))
     }
 
     /// Whether the whole run is without faults, so that no client may see an error.

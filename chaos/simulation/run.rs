@@ -1,32 +1,38 @@
 //! One simulation, from its seed to its verdict.
 //!
 //! All nodes and all clients run in this thread, on simulated time. First the cluster is bootstrapped, then faults are
-//! injected while clients work: those of a scenario, if the seed has one, and random ones. After that everything is
-//! repaired, clients keep running for a while, and the final state is read.
+//! injected while clients work: those of a scenario and of a recovery, if the seed has them, and random ones. After that
+//! everything is repaired, clients keep running for a while, and the final state is read. All other features run throughout.
 
+mod copies;
+mod driver;
 mod ending;
 mod probes;
+mod programs;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join3, join4};
+use futures_util::future::join4;
 use rivermark_oracle::Observation;
 use rivermark_oracle::queues::Queue;
-use rivermark_types::versions::WHOLE_REFUSALS;
+use rivermark_types::versions::{PREVIOUS, WHOLE_REFUSALS};
 use rivermark_workload::{Client, Nodes, Recorder, drain};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 
+use crate::archiver::Order;
 use crate::backup::Backups;
+use crate::calls::{run_until, wait_until};
 use crate::clients::{STREAMS, SimulatedNodes, WORKLOAD, take_failures};
-use crate::cluster::{Machine, name};
+use crate::cluster::{Machine, latest_topology, name};
 use crate::features::{Feature, RunId};
-use crate::history::archive::Archive;
-use crate::history::{HistoryTotals, erasure};
-use crate::nemesis::Nemesis;
+use crate::history::HistoryTotals;
+use crate::history::old_entries::OldEntries;
+use crate::known_failures::KnownFailure;
+use crate::ledger::Ledger;
 use crate::operator::ReplicaMover;
 use crate::outcome::{Failure, FailureKind, Outcome};
 use crate::plan::Plan;
@@ -34,35 +40,28 @@ use crate::queues::accounts::Audits;
 use crate::queues::{self, SimulatedQueues};
 use crate::resharding::scans::Scanner;
 use crate::resharding::{Resharder, pipelines};
+use crate::restore::Restorer;
 use crate::scenario::Scenario;
 use crate::trials::{Trials, refusals};
 use crate::workload::values::ValueClients;
-use crate::world::{CLIENTS, Requests, World, new_sim};
-use crate::{fast_paths, fingerprint, idempotence, upgrade, users, values};
+use crate::world::{CLIENTS, Requests, TOOLS, World, new_sim};
+use crate::{fast_paths, fingerprint, idempotence, limits, upgrade, users, values};
 
-/// How long a new cluster may take until it serves.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long clients keep running after the last repair, to show that every command gets a reply again.
-const RECOVERY_PERIOD: Duration = Duration::from_secs(3);
-/// Clients notice that a node has died when they next use their connection to it. They use each more often
-/// than this.
-const DETECTION_DELAY: Duration = Duration::from_millis(500);
 /// Commands may still arrive this long after their client has given up.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
-/// How long it may take to stop clients, drain groups and read the final state.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The stage of a run. Both the clients and the nemesis advance it.
+/// The stage of a run. The clients end the bootstrap, and the driver ends the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Bootstrap,
     Scenario(Scenario),
-    Faults,
     Recovery,
+    Faults,
+    Repaired,
     Ending,
 }
 
-/// The state that the clients' program shares with the driver.
+/// The state that the simulated programs share with the driver.
 struct Shared {
     plan: Plan,
     machines: Vec<Arc<Machine>>,
@@ -77,15 +76,32 @@ struct Shared {
     audits: Audits,
     scanner: RefCell<Option<Rc<Scanner>>>,
     values: RefCell<Option<Rc<ValueClients>>>,
+    /// Set in the runs that make copies of the cluster.
+    ledger: OnceCell<Rc<Ledger>>,
+    backups: OnceCell<Backups>,
+    /// The names of the [`programs`] that have not ended.
+    running: RefCell<BTreeSet<&'static str>>,
+    archiver_order: Cell<Order>,
+    is_standby_finishing: Cell<bool>,
     observation: RefCell<Option<Observation>>,
     /// Nodes that should be down at the end.
     down: RefCell<BTreeSet<u64>>,
     findings: RefCell<Vec<String>>,
+    known_failures: RefCell<BTreeSet<KnownFailure>>,
 }
 
 impl Shared {
     fn are_faults_over(&self) -> bool {
-        matches!(self.stage.get(), Stage::Recovery | Stage::Ending)
+        matches!(self.stage.get(), Stage::Repaired | Stage::Ending)
+    }
+
+    fn is_running(&self, program: &str) -> bool {
+        self.running.borrow().contains(program)
+    }
+
+    fn restorer(&self) -> Restorer {
+        let cluster_id = latest_topology(&self.machines).cluster_id().expect("the cluster has bootstrapped");
+        Restorer { cluster_id, nodes: self.plan.spec.nodes }
     }
 
     fn recorded_queues(&self) -> Vec<Queue> {
@@ -109,9 +125,15 @@ pub fn simulate(id: RunId, prepare: impl Fn(&Machine)) -> Outcome {
         audits: Audits::default(),
         scanner: RefCell::default(),
         values: RefCell::default(),
+        ledger: OnceCell::new(),
+        backups: OnceCell::new(),
+        running: RefCell::default(),
+        archiver_order: Cell::default(),
+        is_standby_finishing: Cell::new(false),
         observation: RefCell::default(),
         down: RefCell::default(),
         findings: RefCell::default(),
+        known_failures: RefCell::default(),
     });
     let mut sim = new_sim(seed, plan.latency_max);
     for machine in &shared.machines {
@@ -121,12 +143,14 @@ pub fn simulate(id: RunId, prepare: impl Fn(&Machine)) -> Outcome {
     }
     let mut world = World::new(sim, seed, shared.machines.clone(), plan.latency_max);
     world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.requests)));
-    let stuck = drive(&mut world, &shared).err();
+    programs::start(&mut world, &shared);
+    let stuck = driver::drive(&mut world, &shared).err();
     let recorder = shared.recorder.take();
     let history = recorder.as_deref().map(Recorder::operations).unwrap_or_default();
     let mut trials = shared.trials.take().map(|trials| trials.recorded()).unwrap_or_default();
+    let has_limits = plan.spec.has(Feature::TightDisk) || plan.spec.has(Feature::TightMemory);
     for trial in &mut trials {
-        trial.may_be_full = world.has_filled_a_disk;
+        trial.may_be_full = world.has_filled_a_disk || has_limits;
     }
     let queues = shared.recorded_queues();
     let observation = shared.observation.take();
@@ -155,68 +179,20 @@ pub fn simulate(id: RunId, prepare: impl Fn(&Machine)) -> Outcome {
         migrations: world.migration_log.switched(),
         observation,
         totals,
+        pairs: std::mem::take(&mut world.pairs),
+        known_failures: shared.known_failures.take(),
         failure: None,
         fingerprint: fingerprint::value(),
     };
     outcome.failure = world
-        .machines
-        .iter()
-        .find_map(|machine| machine.violation())
+        .violation()
         .map(|what| Failure { kind: FailureKind::Safety, what })
         .or_else(|| stuck.map(|what| Failure { kind: FailureKind::Liveness, what }))
         .or_else(|| outcome.evaluate(&shared.findings.borrow()).err());
     outcome
 }
 
-/// Steps the simulation until the clients are done.
-fn drive(world: &mut World, shared: &Shared) -> Result<(), String> {
-    let mut nemesis = Nemesis::default();
-    let mut since = Duration::ZERO;
-    loop {
-        let before = shared.stage.get();
-        if world.step()? {
-            return Ok(());
-        }
-        if shared.stage.get() != before {
-            since = world.now();
-        }
-        let lasted = world.now() - since;
-        world.supervise();
-        match shared.stage.get() {
-            Stage::Bootstrap if lasted > BOOTSTRAP_TIMEOUT => {
-                return Err("timed out waiting for the cluster to bootstrap".to_owned());
-            }
-            Stage::Bootstrap => {}
-            Stage::Scenario(scenario) => {
-                scenario.run(world, shared.plan.spec, shared.plan.seed)?;
-                shared.stage.set(Stage::Faults);
-                since = world.now();
-            }
-            Stage::Faults if lasted < shared.plan.faults_for && shared.plan.is_calm() => {}
-            Stage::Faults if lasted < shared.plan.faults_for => nemesis.inject(world),
-            Stage::Faults => {
-                world.heal();
-                let noticed = world.now() + DETECTION_DELAY;
-                shared.healed_ns.set(noticed.saturating_sub(shared.history_began.get()).as_nanos() as u64);
-                shared.stage.set(Stage::Recovery);
-                since = world.now();
-            }
-            Stage::Recovery if lasted < RECOVERY_PERIOD => {}
-            Stage::Recovery => {
-                shared.stage.set(Stage::Ending);
-                since = world.now();
-            }
-            Stage::Ending if lasted > FINISH_TIMEOUT => {
-                return Err(
-                    "timed out waiting for clients to finish after all faults were repaired".to_owned()
-                );
-            }
-            Stage::Ending => world.hold_down(&shared.down.borrow()),
-        }
-    }
-}
-
-/// The program in which all clients run.
+/// Runs the usual clients, and then the final checks.
 async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result {
     shared.history_began.set(turmoil::sim_elapsed().unwrap_or_default());
     let recorder = Arc::new(Recorder::in_memory());
@@ -230,15 +206,17 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     let mover = ReplicaMover::new(shared.plan.spec, shared.plan.seed).await?;
     let trials = Rc::new(Trials::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?);
     shared.trials.replace(Some(Rc::clone(&trials)));
-    let backups = Backups::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?;
-    let mut archive = Archive::new(shared.plan.spec, shared.plan.seed).await?;
+    let mut old_entries = OldEntries::new(shared.plan.spec, shared.plan.seed).await?;
     let resharder = Resharder::new(shared.plan.spec, shared.plan.seed).await?;
     let scanner = Scanner::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?;
     shared.scanner.replace(scanner.clone());
     let queues = start_queues(&shared, &recorder).await;
+    prepare_copies(&shared, &recorder).await;
     // The failures so far are from the bootstrap.
     take_failures();
-    shared.stage.set(shared.plan.scenario.map_or(Stage::Faults, Stage::Scenario));
+    let without_scenario =
+        if shared.plan.spec.has(Feature::Recovery) { Stage::Recovery } else { Stage::Faults };
+    shared.stage.set(shared.plan.scenario.map_or(without_scenario, Stage::Scenario));
     let mut tasks = JoinSet::new();
     for mut actor in WORKLOAD.actors(&recorder, &network, shared.plan.seed) {
         let shared = Rc::clone(&shared);
@@ -253,11 +231,9 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     let watching = Rc::clone(&shared);
     let is_over = move || watching.are_faults_over();
     tasks.spawn_local(Rc::clone(&trials).run(is_over.clone()));
-    if let Some(backups) = backups.clone() {
-        tasks.spawn_local(backups.run(is_over.clone()));
-    }
-    if shared.plan.spec.has(Feature::Erasure) {
-        tasks.spawn_local(erasure::run(shared.plan.spec, is_over.clone()));
+    if let Some(ledger) = shared.ledger.get().cloned() {
+        let is_over = is_over.clone();
+        tasks.spawn_local(async move { _ = run_until(is_over, ledger.write()).await });
     }
     if let Some(scanner) = scanner {
         tasks.spawn_local(scanner.run(is_over));
@@ -267,18 +243,23 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     let copying = idempotence::copy_streams(shared.plan.spec, is_over);
     let creating = users::create(nodes, is_over);
     let looping = fast_paths::run(nodes, is_over);
-    let (created, copies, in_loops, ()) = join4(creating, copying, looping, archive.run(is_over)).await;
+    let (created, copies, in_loops, ()) = join4(creating, copying, looping, old_entries.run(is_over)).await;
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }
+    wait_until(|| !shared.is_running(TOOLS)).await;
     tokio::time::sleep(SETTLE_TIME).await;
+    limits::wait_until_lifted(&shared.machines).await?;
     if let Some(queues) = queues {
         let found = queues.await??;
         shared.findings.borrow_mut().extend(found);
     }
     shared.audits.settle().await?;
-    let found =
-        [users::check(nodes, &created).await?, idempotence::check(&copies).await?, archive.check().await?];
+    let found = [
+        users::check(nodes, &created).await?,
+        idempotence::check(&copies).await?,
+        old_entries.check().await?,
+    ];
     shared.findings.borrow_mut().extend([in_loops, found.concat()].concat());
     if shared.plan.is_calm() {
         shared.findings.borrow_mut().extend(take_failures());
@@ -288,7 +269,23 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     for key in STREAMS {
         drain(&mut operator, key).await?;
     }
-    ending::run_final_checks(&shared, &recorder, &trials, backups.as_deref()).await
+    ending::run_final_checks(&shared, &recorder, &trials).await
+}
+
+/// Creates the ledger, if the run makes copies of the cluster, and the list of backups.
+async fn prepare_copies(shared: &Shared, recorder: &Arc<Recorder>) {
+    let Plan { spec, seed, .. } = shared.plan;
+    let makes_copies =
+        [Feature::Backups, Feature::Archiver, Feature::Standby].iter().any(|feature| spec.has(*feature));
+    // An older cluster lacks the commands of the ledger.
+    if makes_copies && spec.version >= PREVIOUS {
+        let ledger = Ledger::create(spec.nodes).await;
+        shared.ledger.get_or_init(|| Rc::new(ledger));
+    }
+    if spec.has(Feature::Backups) {
+        let ledger = shared.ledger.get().cloned();
+        shared.backups.get_or_init(|| Backups::new(Arc::clone(recorder), shared.restorer(), ledger, seed));
+    }
 }
 
 fn start_values(shared: &Rc<Shared>, recorder: &Arc<Recorder>, tasks: &mut JoinSet<()>) {
@@ -332,7 +329,8 @@ async fn start_queues(
     Some(task)
 }
 
-/// Changes the cluster until the faults end. It must then get back to all its nodes, and reach a last number of shards.
+/// Changes the cluster until the faults end. It must then finish its upgrade, get back to all its nodes, and reach a last number
+/// of shards.
 async fn run_operators(
     shared: Rc<Shared>,
     mut mover: ReplicaMover,
@@ -340,13 +338,11 @@ async fn run_operators(
     requests: Rc<Requests>,
 ) {
     let moving = async {
-        if let Some(Scenario::Upgrade | Scenario::OldCluster) = shared.plan.scenario {
-            upgrade::finish(shared.machines.clone()).await;
-        }
         loop {
             match shared.stage.get() {
                 Stage::Scenario(Scenario::InterruptedGoal) => mover.scale_on_request(&requests.scale).await,
                 Stage::Scenario(scenario) if !scenario.has_moves() => tokio::time::sleep(SETTLE_TIME).await,
+                Stage::Recovery => tokio::time::sleep(SETTLE_TIME).await,
                 Stage::Scenario(_) | Stage::Faults => mover.step().await,
                 _ => break,
             }
@@ -358,6 +354,7 @@ async fn run_operators(
                 Stage::Scenario(scenario) if !scenario.has_random_resharding() => {
                     resharder.serve(&requests.resharding).await;
                 }
+                Stage::Recovery => resharder.serve(&requests.resharding).await,
                 Stage::Scenario(_) | Stage::Faults => resharder.step().await,
                 _ => break,
             }
@@ -366,8 +363,9 @@ async fn run_operators(
     let writing = pipelines::run(&shared.machines, || {
         !shared.plan.spec.has(Feature::Reshard) || shared.are_faults_over()
     });
-    let ((), (), found) = join3(moving, resharding, writing).await;
-    shared.findings.borrow_mut().extend(found);
+    let upgrading = upgrade::finish(&shared.machines, || shared.are_faults_over());
+    let ((), (), of_writes, of_upgrade) = join4(moving, resharding, writing, upgrading).await;
+    shared.findings.borrow_mut().extend(of_writes.into_iter().chain(of_upgrade));
     let found = mover.restore().await;
     shared.findings.borrow_mut().extend(found);
     if let Some(resharder) = resharder {

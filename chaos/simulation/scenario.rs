@@ -4,7 +4,6 @@
 //! healthy again, so that later faults can tell which losses a shard tolerates.
 
 mod addresses;
-mod archive;
 mod changes;
 mod client;
 mod clocks;
@@ -16,18 +15,15 @@ mod functions;
 mod goal;
 mod hidden_damage;
 mod history;
-mod job_queue;
 mod lagging;
-mod ledger;
 mod migration;
+mod old_cluster;
 mod outage;
 mod power_cuts;
 mod recovery;
 mod rollback;
 mod stalls;
-mod standby;
-mod two_sites;
-mod upgrade;
+mod standby_commands;
 
 use std::time::Duration;
 
@@ -38,6 +34,7 @@ use rivermark_types::{ShardId, versions};
 
 use crate::cluster::ClusterSpec;
 use crate::features::Feature;
+use crate::restarts::Restarts;
 use crate::world::{Repair, World};
 
 /// Lets the shards get entries and snapshots before a scenario begins.
@@ -71,51 +68,27 @@ pub enum Scenario {
     CutOffRouter,
     HungDisks,
     DeadNodes,
-    Recovery,
     FalseAlarm,
     WrongClocks,
     HiddenDamage,
     RecoveryWithHiddenDamage,
-    Upgrade,
     OldCluster,
-    Standby,
+    StandbyCommands,
     Functions,
-    TwoSites,
-    Archive,
 }
 
 impl Scenario {
+    /// Returns the feature that the scenario cannot do without.
     pub fn requires(self) -> Option<Feature> {
         match self {
             Self::InterruptedGoal => Some(Feature::Goals),
+            Self::OldCluster => Some(Feature::Upgrade),
             Self::HungDisks => Some(Feature::SlowDisks),
             Self::InterruptedMigration | Self::CalmResharding | Self::WithheldImage | Self::CutOffRouter => {
                 Some(Feature::Reshard)
             }
             _ => None,
         }
-    }
-
-    pub fn allows(self, feature: Feature) -> bool {
-        use Feature::{Audits, Goals, Queues, Reshard, SlowDisks, Values};
-        let excluded: &[Feature] = match self {
-            Self::InterruptedGoal => &[],
-            // A rollback loses acknowledged writes, and counts them.
-            Self::Rollback => &[Goals, Queues, Audits, Values],
-            // The expectations of these scenarios assume that the shards have no other work.
-            Self::HungDisks => &[Queues, Audits, Reshard],
-            Self::DeadNodes | Self::Recovery => &[Queues, Audits, SlowDisks],
-            Self::FalseAlarm | Self::WrongClocks => &[Queues, Audits, SlowDisks, Reshard],
-            Self::Upgrade => &[Goals, Audits, SlowDisks, Reshard],
-            Self::HiddenDamage | Self::RecoveryWithHiddenDamage | Self::OldCluster => {
-                &[Goals, Queues, Audits, SlowDisks, Reshard]
-            }
-            // A standby refuses the writes of all other features, and their clients do not expect their scripts to be flushed.
-            Self::Standby | Self::Functions => return feature == Reshard,
-            // The others must know which disks a shard depends on.
-            _ => &[Goals],
-        };
-        !excluded.contains(&feature)
     }
 
     /// Adjusts a cluster's parameters to the scenario's needs.
@@ -130,13 +103,11 @@ impl Scenario {
             Self::HiddenDamage | Self::RecoveryWithHiddenDamage => {
                 ClusterSpec { nodes: 3, replication: 3, history: spec.history.cold(), ..spec }
             }
-            Self::TwoSites | Self::Archive => ClusterSpec { shards: spec.shards.max(2), ..spec },
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
             Self::DeadNodes => ClusterSpec { nodes: 5, replication: 3, shards: spec.shards.max(2), ..spec },
             // With lease reads, followers wait for the lease to end.
             Self::FalseAlarm => ClusterSpec { lease_reads: false, ..spec },
-            Self::Upgrade => ClusterSpec { version: versions::PREVIOUS, ..spec },
             Self::OldCluster => {
                 ClusterSpec { version: versions::RESHARDING, pipeline_order: PipelineOrder::Default, ..spec }
             }
@@ -158,13 +129,13 @@ impl Scenario {
                 | Self::RepeatedLoss
                 | Self::NewAddresses
                 | Self::HistoryPowerCuts
-                | Self::Standby
+                | Self::StandbyCommands
                 | Self::Functions
-                | Self::TwoSites
-                | Self::Archive
         )
     }
 
+    /// Injects the faults of the scenario, and repairs them.
+    ///
     /// # Errors
     /// Says what the cluster failed to do.
     pub fn run(self, world: &mut World, spec: ClusterSpec, seed: u64) -> ScenarioResult {
@@ -190,22 +161,46 @@ impl Scenario {
             Self::CutOffRouter => lagging::cut_off_a_router(world),
             Self::HungDisks => stalls::slow_down_disks(world, seed),
             Self::DeadNodes => deaths::kill_nodes_for_good(world, spec),
-            Self::Recovery => recovery::recover_shards(world, spec),
             Self::WrongClocks => clocks::set_clocks_wrong(world),
             Self::HiddenDamage => hidden_damage::lower_replication(world),
             Self::RecoveryWithHiddenDamage => hidden_damage::recover_from_damaged_replicas(world),
             Self::FalseAlarm => false_alarm::depose_live_leaders(world),
-            Self::Standby => standby::follow_and_promote(world),
+            Self::StandbyCommands => standby_commands::follow_and_promote(world),
             Self::Functions => functions::flush_and_restore(world),
-            Self::TwoSites => two_sites::follow_and_promote(world, spec),
-            Self::Archive => archive::archive_and_restore(world, spec),
-            Self::Upgrade => upgrade::replace_each_node(world),
-            Self::OldCluster => upgrade::replace_all_nodes(world),
+            Self::OldCluster => old_cluster::replace_all_nodes(world),
         }?;
-        world.heal();
-        wait(world, SETTLE_TIME)?;
-        expect(world, "every replica is healthy again", |world| is_healthy(world).then_some(()))
+        heal(world)
     }
+}
+
+/// Runs the feature `recovery`, whose faults need timing like those of a scenario.
+///
+/// # Errors
+/// Says what the cluster failed to do.
+pub fn recover(world: &mut World, restarts: &mut Restarts) -> ScenarioResult {
+    wait(world, WARM_UP)?;
+    recovery::recover_shards(world, restarts)?;
+    heal(world)
+}
+
+/// Replaces the first node of an upgrade, so that a scenario meets two versions.
+///
+/// # Errors
+/// The cluster is not healthy afterwards.
+pub fn begin_upgrade(world: &mut World, restarts: &mut Restarts) -> ScenarioResult {
+    restarts.restart_next(world);
+    heal(world)
+}
+
+/// Repairs everything, and waits until the cluster is healthy.
+fn heal(world: &mut World) -> ScenarioResult {
+    expect(world, "the nodes that were asked to stop have done so", |world| {
+        world.machines.iter().all(|machine| !machine.is_stopping()).then_some(())
+    })?;
+    world.heal();
+    world.has_clients = true;
+    wait(world, SETTLE_TIME)?;
+    expect(world, "every replica is healthy again", |world| is_healthy(world).then_some(()))
 }
 
 /// Advances time until `poll` returns something, or `limit` has passed.

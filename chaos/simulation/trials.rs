@@ -101,7 +101,7 @@ impl Trials {
             recorder,
             spec,
             dump: dump.into(),
-            wants_large: Cell::new(spec.has_large_move),
+            wants_large: Cell::new(spec.has(Feature::LargeMove)),
             random: RefCell::new(StdRng::seed_from_u64(seed.rotate_left(29))),
             free_databases: RefCell::new(PRIVATE_DATABASES.collect()),
             started: RefCell::default(),

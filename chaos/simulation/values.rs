@@ -15,22 +15,22 @@ use rivermark_commands::query::{
 };
 use rivermark_commands::value::{IndexRange, Selection, ValueOutcome, ValueType};
 use rivermark_commands::{NoBlobs, Outcome, Query};
-use rivermark_raft::AdminClient;
 use rivermark_stream::Machine;
 use rivermark_types::versions::{SCRIPTS, VALUES};
 use rivermark_workload::Recorder;
 use tokio::time::sleep;
 
+use crate::backup::RESTORED_PREFIX;
 use crate::clients::{SimulatedNodes, connect};
 use crate::cluster::{self, ClusterSpec};
 use crate::features::Feature;
 use crate::queues::backup::key;
+use crate::restore::{BackupFile, Restorer};
 use crate::trials::hash_tag;
 use crate::upgrade::has_reached;
 use crate::workload::values::ValueClients;
 
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(300);
-const RESTORED_PREFIX: &str = "restored:";
 
 /// `None` if the seed has no values.
 pub fn clients(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Option<Rc<ValueClients>> {
@@ -91,11 +91,15 @@ pub fn view_backup(clients: &ValueClients, span_ns: &Range<u64>, saved: &Machine
 pub async fn restore(
     clients: &ValueClients,
     backup: &InMemoryBackup,
-    operator: AdminClient,
+    restorer: Restorer,
 ) -> Result<Option<String>> {
-    let keys: Vec<_> = clients.keys().iter().map(|name| key(name)).collect();
-    backup.restore(operator, &keys, RESTORED_PREFIX.as_bytes()).await.context("cannot restore values")?;
     let saved = contents(clients, &backup.contents()?)?;
+    let keys: Vec<&str> = saved.keys().map(String::as_str).collect();
+    // Without a pattern, the command would restore all keys.
+    if !keys.is_empty() {
+        let file = BackupFile::of(backup)?;
+        restorer.run_on(&file, &keys, &["--into", RESTORED_PREFIX]).await.context("cannot restore values")?;
+    }
     let restored = clients.read(&mut connect(1).await?, RESTORED_PREFIX).await?;
     let differing = clients.keys().into_iter().find(|name| saved.get(name) != restored.get(name));
     Ok(differing.map(|name| {

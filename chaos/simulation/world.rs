@@ -15,18 +15,31 @@ use turmoil::{Builder, Sim};
 
 use crate::cluster::{Machine, latest_topology, name};
 use crate::disk::slow::SlowDisk;
+use crate::features::activity;
+use crate::features::pairs::Pairs;
 use crate::history::power::{PowerCut, Trigger};
 use crate::resharding::progress::MigrationLog;
 use crate::{determinism, resharding, upgrade};
 
 /// The time resolution of the network, and of the clocks of all programs.
 pub const TICK: Duration = Duration::from_millis(2);
-/// The simulated program in which all clients run.
+/// The simulated program in which the usual clients run.
 pub const CLIENTS: &str = "clients";
+/// The simulated program that takes and restores backups, erases, and fills the nodes up to their limits.
+pub const TOOLS: &str = "tools";
 /// A process that exited by itself is restarted after this time, as a supervisor would do.
 pub const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// The longest time for which a node that was stopped stays down.
 pub const DOWN_MS_MAX: u64 = 1_500;
+
+thread_local! {
+    static NOTES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Adds a line to the log of faults, from within a simulated program.
+pub fn note(what: String) {
+    NOTES.with_borrow_mut(|notes| notes.push(what));
+}
 
 /// A link between two programs, by their names.
 pub type Link = (String, String);
@@ -53,6 +66,10 @@ pub struct Requests {
     pub resharding: Cell<Option<resharding::Request>>,
     /// The scenario adds its faults, and the clients what they see.
     pub availability: RefCell<Availability>,
+    /// Set once a shard with slots has been recovered, which the follower of a standby must notice.
+    pub has_recovered_slots: Cell<bool>,
+    /// Set while the standby is to have faults although the source is repaired.
+    pub standby_faults: Cell<bool>,
 }
 
 pub fn new_sim(seed: u64, latency_max: Duration) -> Sim<'static> {
@@ -88,6 +105,11 @@ pub struct World {
     pub requests: Rc<Requests>,
     pub has_filled_a_disk: bool,
     pub migration_log: MigrationLog,
+    pub pairs: Pairs,
+    /// Whether the usual clients are at work, and not cut off by a scenario.
+    pub has_clients: bool,
+    /// The second cluster, while the run has one.
+    pub standby: Option<Site>,
     latency_max: Duration,
     repairs: Vec<(Duration, Repair)>,
     /// Machines that are deliberately kept down.
@@ -106,6 +128,9 @@ impl World {
             requests: Default::default(),
             has_filled_a_disk: Default::default(),
             migration_log: Default::default(),
+            pairs: Default::default(),
+            has_clients: false,
+            standby: None,
             latency_max,
             repairs: Default::default(),
             held: Default::default(),
@@ -113,11 +138,25 @@ impl World {
         }
     }
 
-    /// Applies an action to the machines of another cluster. It must not advance time.
-    pub fn at(&mut self, site: &mut Site, action: impl FnOnce(&mut Self)) {
-        self.swap(site);
+    /// Applies an action to the machines of the standby, if there is one. It must not advance time.
+    pub fn at_standby(&mut self, action: impl FnOnce(&mut Self)) {
+        let Some(mut site) = self.standby.take() else { return };
+        self.swap(&mut site);
         action(self);
-        self.swap(site);
+        self.swap(&mut site);
+        self.standby = Some(site);
+    }
+
+    /// Checks the machines of the standby a last time, and stops them for good.
+    pub fn remove_standby(&mut self) {
+        let Some(site) = self.standby.take() else { return };
+        for machine in site.machines {
+            machine.check_invariants("after the promotion");
+            if let Some(violation) = machine.violation() {
+                self.machines[0].report(violation);
+            }
+            self.sim.crash(name(machine.id));
+        }
     }
 
     fn swap(&mut self, site: &mut Site) {
@@ -142,6 +181,12 @@ impl World {
         name(self.machines[index].id)
     }
 
+    /// Returns the first safety violation that was seen on a node of either cluster.
+    pub fn violation(&self) -> Option<String> {
+        let of_standby = self.standby.iter().flat_map(|site| &site.machines);
+        self.machines.iter().chain(of_standby).find_map(|machine| machine.violation())
+    }
+
     /// Advances time by one tick. Returns whether the clients are done.
     ///
     /// # Errors
@@ -150,10 +195,14 @@ impl World {
         if self.machines[0].spec.version < PROTOCOL_VERSION {
             upgrade::check_versions(&self.machines);
         }
-        self.machines.iter().find_map(|machine| machine.violation()).map_or(Ok(()), Err)?;
+        self.violation().map_or(Ok(()), Err)?;
         for change in self.migration_log.observe(latest_topology(&self.machines)) {
             self.log(&change);
         }
+        for line in NOTES.take() {
+            self.log(&line);
+        }
+        self.pairs.observe(activity::current(&self.machines, self.has_clients));
         determinism::set_elapsed(self.now());
         self.sim.step().map_err(|error| error.to_string())
     }
@@ -173,9 +222,10 @@ impl World {
         for (_, repair) in due {
             self.repair(repair);
         }
+        self.at_standby(Self::supervise);
     }
 
-    /// Repairs everything at once. Returns once every process runs.
+    /// Repairs everything in the cluster at once. Returns once every process runs.
     pub fn heal(&mut self) {
         self.stop_machines_without_power();
         let repairs = std::mem::take(&mut self.repairs);
@@ -205,6 +255,11 @@ impl World {
     pub fn links_of(&self, index: usize) -> Vec<Link> {
         let others = (0..self.machines.len()).filter(|other| *other != index);
         others.map(|other| (self.name(index), self.name(other))).collect()
+    }
+
+    /// The links between a machine and the programs of the usual clients and of the tools.
+    pub fn client_links_of(&self, index: usize) -> [Link; 2] {
+        [CLIENTS, TOOLS].map(|program| (self.name(index), program.to_owned()))
     }
 
     /// Cuts links, and drops the data in flight on them.

@@ -24,7 +24,7 @@ const WORKLOADS: &[&str] = &[
     "chaos/simulation/history/loss.rs",
     "chaos/simulation/queues/policies.rs",
     "chaos/simulation/scenario/functions.rs",
-    "chaos/simulation/scenario/standby.rs",
+    "chaos/simulation/scenario/standby_commands.rs",
     "chaos/simulation/trials/wire.rs",
     "chaos/simulation/workload/values/scripts.rs",
 ];

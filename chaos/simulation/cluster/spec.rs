@@ -25,9 +25,6 @@ pub struct ClusterSpec {
     /// Whether replicas are polled and compared all the time, which takes too long with hundreds of shards.
     pub is_observed: bool,
     pub features: Features,
-    /// Whether a stream of several chunks is renamed. Each chunk must fit into a segment of the log.
-    pub has_large_move: bool,
-
     /// The version that the nodes support at first.
     pub version: u32,
 }

@@ -67,6 +67,10 @@ impl DiskSpeed {
         *self.0.lock() = fault;
     }
 
+    pub fn is_slow(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
     fn delay_of(&self, operation: Operation, path: &Path) -> Option<Duration> {
         let fault = (*self.0.lock())?;
         (path.starts_with(fault.directory) && fault.operation.is_none_or(|slow| slow == operation))

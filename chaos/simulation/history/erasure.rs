@@ -1,6 +1,7 @@
 //! Erases removed entries. During the faults that only has to do no harm. At the end, no disk may have a removed value afterwards,
 //! even after a power failure, and every disk of a shard must still have the others.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,17 +11,24 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_control::erasure::erase_deleted;
 use rivermark_fs::{CrashOptions, FileSystem, SimulatedFileSystem, Unsynced};
-use rivermark_types::versions::PROTOCOL_VERSION;
+use rivermark_raft::AdminClient;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clients::connect;
 use crate::cluster::{ClusterSpec, DATA_DIRECTORY, Machine};
+use crate::features::Feature;
+use crate::features::activity::Active;
 use crate::final_checks::ask;
 use crate::history::blobs::DiskBlobs;
 use crate::operator::{cluster_id, operator};
+use crate::ranges;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_millis(200);
+/// The longest pause between two erasures during the faults.
+const PAUSE_MS_MAX: RangeInclusive<u64> = 100..=5_000;
+/// `--wait-seconds`.
+const WAIT_MS: RangeInclusive<u64> = 1_000..=3_600_000;
 /// Each replica takes a few seconds, one after the other.
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ENTRIES: u64 = 12;
@@ -36,21 +44,22 @@ const REMOVALS: [&str; 7] = [
 ];
 const REMOVED: [u64; 5] = [1, 2, 5, 8, 12];
 
-/// An erasure would complete an upgrade that is the business of a scenario.
-pub async fn run(spec: ClusterSpec, is_over: impl Fn() -> bool) {
-    let Ok(cluster) = cluster_id().await else { return };
-    let operator = operator(cluster, spec.nodes);
-    while !is_over() && spec.version == PROTOCOL_VERSION {
-        let _ = timeout(ATTEMPT_TIMEOUT, erase_deleted(&operator, ATTEMPT_TIMEOUT, &drop)).await;
-        sleep(PAUSE).await;
+/// Erases again and again until `is_over`, also during an upgrade.
+pub async fn run(operator: AdminClient, is_over: impl Fn() -> bool) {
+    let pause_ms_max = ranges::draw(PAUSE_MS_MAX);
+    while !is_over() {
+        let active = Active::new(Feature::Erasure);
+        let _ = timeout(ATTEMPT_TIMEOUT, erase_deleted(&operator, ranges::draw_ms(WAIT_MS), &drop)).await;
+        drop(active);
+        sleep(PAUSE + ranges::up_to_ms(pause_ms_max)).await;
     }
 }
 
-/// `tags` has a hash tag for each shard.
+/// Adds entries, and removes some in every way. Returns the values of all. `tags` has a hash tag for each shard.
 ///
 /// # Errors
-/// Says what the cluster did wrong.
-pub async fn check(spec: ClusterSpec, tags: &[String], machines: &[Arc<Machine>], seed: u64) -> Result<()> {
+/// If the cluster does not serve.
+pub async fn add_and_remove(tags: &[String], seed: u64) -> Result<Vec<String>> {
     let [key, other_key] =
         [(0, "people"), (tags.len() - 1, "moved")].map(|(at, name)| tags[at].clone() + name);
     let mut client = connect(1).await?;
@@ -67,20 +76,37 @@ pub async fn check(spec: ClusterSpec, tags: &[String], machines: &[Arc<Machine>]
         let removal = removal.replace('#', &other_key).replace('$', &key);
         ask(&mut client, &removal.split(' ').collect::<Vec<_>>()).await?;
     }
-    let operator = operator(cluster_id().await?, spec.nodes);
+    Ok(values)
+}
+
+/// Erases, and repeats that after errors.
+///
+/// # Errors
+/// No erasure succeeds in time.
+pub async fn erase(nodes: u64) -> Result<()> {
+    let _active = Active::new(Feature::Erasure);
+    let operator = operator(cluster_id().await?, nodes);
     let deadline = Instant::now() + TIMEOUT;
     // Repairs and moves from the time of the faults may still be going on.
     while let Err(cause) = erase_deleted(&operator, deadline - Instant::now(), &drop).await {
         ensure!(Instant::now() < deadline, "{cause}");
         sleep(PAUSE).await;
     }
+    Ok(())
+}
+
+/// Checks which of the values of [`add_and_remove`] the disks have.
+///
+/// # Errors
+/// Names one that is on too many or too few.
+pub fn check_disks(spec: ClusterSpec, machines: &[Arc<Machine>], values: &[String]) -> Result<()> {
     let disks: Vec<_> = machines
         .iter()
         .map(|machine| {
             contents(&machine.files().copy().crash(CrashOptions { seed: 0, unsynced: Unsynced::Lost }))
         })
         .collect();
-    for (id, value) in (1..).zip(&values) {
+    for (id, value) in (1..).zip(values) {
         let has_it = |disk: &&Vec<u8>| disk.windows(value.len()).any(|bytes| bytes == value.as_bytes());
         let copies = disks.iter().filter(has_it).count();
         let is_right = if REMOVED.contains(&id) { copies == 0 } else { copies >= spec.replication as usize };

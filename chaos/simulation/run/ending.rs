@@ -7,16 +7,16 @@ use rivermark_types::versions;
 use rivermark_types::versions::WHOLE_REFUSALS;
 use rivermark_workload::Recorder;
 
-use super::Shared;
-use crate::backup::Backups;
+use super::{Shared, copies};
 use crate::clients::REPLY_TIMEOUT;
 use crate::cluster::latest_topology;
 use crate::features::Feature;
-use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
+use crate::history::{check_files_are_freed, loss, sharing};
 use crate::queues::{reports, routing, trimming};
+use crate::restore::job_queue;
 use crate::trials::{Trials, hash_tags, refusals};
 use crate::world::TICK;
-use crate::{fast_paths, final_checks, memory_limit, redundancy, values};
+use crate::{fast_paths, final_checks, redundancy, values};
 
 /// A node votes this long after it started.
 const VOTE_DELAY: Duration = Duration::from_secs(1);
@@ -26,10 +26,15 @@ pub(super) async fn run_final_checks(
     shared: &Shared,
     recorder: &Recorder,
     trials: &Trials,
-    backups: Option<&Backups>,
 ) -> turmoil::Result {
     let found = redundancy::check(&shared.machines).await?;
     shared.findings.borrow_mut().extend(found);
+    let backups = shared.backups.get();
+    if let Some(backups) = backups {
+        backups.ensure_one().await?;
+    }
+    copies::check_deletions(shared).await?;
+    copies::finish(shared).await?;
     let (mut observation, differences) = final_checks::observe(shared.plan.spec.nodes).await?;
     shared.findings.borrow_mut().extend(differences);
     observation.replicas = final_checks::run_doctor().await?;
@@ -83,16 +88,12 @@ pub(super) async fn run_final_checks(
     Ok(())
 }
 
-/// The checks that only some seeds have.
+/// Runs the checks that only some seeds have.
 async fn run_planned_checks(shared: &Shared) -> turmoil::Result {
     let tags = hash_tags(&latest_topology(&shared.machines));
-    if shared.plan.limits_memory {
-        let found = memory_limit::check(shared.plan.spec.nodes, &tags).await?;
-        shared.findings.borrow_mut().extend(found);
-    }
-    if shared.plan.limits_disk {
-        let found = disk_limit::check(shared.plan.spec.nodes, shared.plan.seed).await?;
-        shared.findings.borrow_mut().extend(found);
+    if shared.plan.spec.has(Feature::Restores) {
+        let found = job_queue::merge_while_jobs_are_added(shared.restorer()).await;
+        shared.findings.borrow_mut().extend(found.err());
     }
     if shared.plan.spec.has(Feature::SharedFiles) && shared.plan.spec.shards > 1 {
         let found = sharing::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
@@ -120,10 +121,6 @@ async fn run_planned_checks(shared: &Shared) -> turmoil::Result {
     {
         let found = reports::check_lists(shared.plan.spec.nodes).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("lists: {error:#}")));
-    }
-    if shared.plan.spec.has(Feature::Erasure) {
-        let found = erasure::check(shared.plan.spec, &tags, &shared.machines, shared.plan.seed).await;
-        shared.findings.borrow_mut().extend(found.err().map(|error| format!("erasure: {error:#}")));
     }
     if shared.plan.spec.has(Feature::LostEntries) {
         let found =

@@ -8,25 +8,22 @@ use std::time::Duration;
 use rivermark_cluster::{Command, GoalChange, GoalRequest};
 use rivermark_fs::FileSystem;
 use rivermark_raft::AdminClient;
-use rivermark_tests::Reply;
 use tokio::time::sleep;
 
 use super::{SETTLE_TIME, ScenarioResult, expect, wait};
-use crate::clients::connect;
+use crate::calls::RETRY_PAUSE;
 use crate::cluster::{DATA_DIRECTORY, latest_topology};
-use crate::final_checks::ask;
-use crate::world::{CLIENTS, World};
+use crate::world::World;
 
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// For a scenario that loses acknowledged writes, which the oracle does not allow.
+/// Cuts off the usual clients and the tools until the scenario ends. The oracle allows no loss of their writes.
 pub(super) fn cut_off_the_usual_clients(world: &mut World) -> ScenarioResult {
-    let links = (0..world.machines.len()).map(|index| (world.name(index), CLIENTS.to_owned())).collect();
+    let links = (0..world.machines.len()).flat_map(|index| world.client_links_of(index)).collect();
     world.cut(links, Duration::MAX);
+    world.has_clients = false;
     wait(world, SETTLE_TIME * 2)
 }
 
-/// Runs a client until it is done. A run may use each name once.
+/// Runs a client until it is done.
 pub(super) fn run_client<T: 'static>(
     world: &mut World,
     name: &str,
@@ -34,22 +31,12 @@ pub(super) fn run_client<T: 'static>(
 ) -> ScenarioResult<T> {
     let result = Rc::new(RefCell::new(None));
     let done = Rc::clone(&result);
-    world.sim.client(name, async move {
+    // Each host needs a name of its own.
+    world.sim.client(format!("{name}-{}", world.now().as_millis()), async move {
         done.replace(Some(client.await));
         Ok(())
     });
     expect(world, &format!("the {name} is done"), |_| result.take())
-}
-
-pub(super) async fn retry(node: u64, words: &[&str]) -> Reply {
-    loop {
-        if let Ok(mut connection) = connect(node).await
-            && let Ok(reply) = ask(&mut connection, words).await
-        {
-            return reply;
-        }
-        sleep(RETRY_PAUSE).await;
-    }
 }
 
 /// This function has to be called by the client that uses it.

@@ -14,8 +14,9 @@ use rivermark_server::process::clock::unix_ms;
 use rivermark_tests::Reply;
 use tokio::time::sleep;
 
-use super::client::{RETRY_PAUSE, operator, retry, run_client};
+use super::client::{operator, run_client};
 use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, slow_down, wait};
+use crate::calls::{RETRY_PAUSE, retry};
 use crate::cluster::latest_topology;
 use crate::final_checks::get_json;
 use crate::trials::hash_tags;

@@ -8,9 +8,10 @@ use rivermark_cluster::GoalChange;
 use rivermark_fs::Unsynced;
 use rivermark_types::NodeId;
 
-use super::client::{retry, run_client, set_goal};
+use super::client::{run_client, set_goal};
 use super::goal::interrupt_moves;
 use super::{ScenarioResult, expect, random_machines};
+use crate::calls::retry;
 use crate::cluster::{ClusterSpec, latest_topology};
 use crate::redundancy::shard_without_copies;
 use crate::world::{Repair, World};

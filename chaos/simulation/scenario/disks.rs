@@ -9,7 +9,7 @@ use rivermark_raft::ReplicaError;
 use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, random_machines, wait};
 use crate::cluster::ClusterSpec;
 use crate::disk::Disk;
-use crate::world::{CLIENTS, Repair, World};
+use crate::world::{Repair, World};
 
 /// Disks are missing for up to this long, which is enough for all replicas of a node to become voters again.
 const MISSING_MS_MAX: u64 = 3_000;
@@ -79,7 +79,7 @@ pub(super) fn lose_a_disk_again_and_again(world: &mut World) -> ScenarioResult {
 /// must refuse to run.
 pub(super) fn start_with_a_foreign_disk(world: &mut World) -> ScenarioResult {
     let all = 0..world.machines.len();
-    let links: Vec<_> = all.clone().map(|index| (world.name(index), CLIENTS.to_owned())).collect();
+    let links: Vec<_> = all.clone().flat_map(|index| world.client_links_of(index)).collect();
     world.cut(links.clone(), Duration::MAX);
     let empty = |index: usize| (index, restart_with(world, index, Disk::default(), "a new disk"));
     let mut own: Vec<_> = all.clone().map(empty).collect();

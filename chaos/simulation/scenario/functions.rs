@@ -4,8 +4,8 @@ use rivermark_tests::Reply;
 use tokio::time::sleep;
 
 use super::ScenarioResult;
-use super::client::{RETRY_PAUSE, retry};
 use super::power_cuts::run_with_power_cuts;
+use crate::calls::{RETRY_PAUSE, retry};
 use crate::clients::connect;
 use crate::world::World;
 

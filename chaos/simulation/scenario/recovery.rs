@@ -1,4 +1,4 @@
-//! The scenario in which shards lose their majority, and are recovered from replicas that lag behind.
+//! The feature `recovery`: shards lose their majority, and are recovered from replicas that lag behind.
 
 mod ledger;
 
@@ -14,21 +14,32 @@ use rivermark_types::ShardId;
 use tokio::time::sleep;
 
 use self::ledger::{Ledger, Phase};
-use super::client::{
-    RETRY_PAUSE, cut_off_the_usual_clients, operator, remove_lost_writes, run_client, set_goal,
-};
+use super::client::{operator, remove_lost_writes, run_client, set_goal};
 use super::deaths::expect_copies;
 use super::goal::interrupt_moves;
 use super::{SETTLE_TIME, ScenarioResult, random_machines, wait};
-use crate::cluster::{ClusterSpec, latest_topology};
+use crate::calls::RETRY_PAUSE;
+use crate::cluster::latest_topology;
+use crate::disk::slow::SlowDisk;
 use crate::features::Feature;
+use crate::features::activity::Active;
+use crate::restarts::Restarts;
 use crate::trials::hash_tags;
-use crate::world::{Repair, World};
+use crate::world::{CLIENTS, Repair, World};
 
 /// One node is cut off, while the others take writes. Then so many of those die that they were a majority of some shards. After
 /// the recovery they return, with or without their disks, and perhaps first to each other alone.
-pub(super) fn recover_shards(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
-    cut_off_the_usual_clients(world)?;
+///
+/// The oracle allows no loss, so the usual clients are cut off until the shards are recovered, and from the old voters until the end.
+/// The tools, the archiver and the follower of a standby reach all nodes.
+pub(super) fn recover_shards(world: &mut World, restarts: &mut Restarts) -> ScenarioResult {
+    let spec = world.machines[0].spec;
+    let to_clients = |world: &World, index: usize| vec![(world.name(index), CLIENTS.to_owned())];
+    for index in 0..world.machines.len() {
+        world.cut(to_clients(world, index), Duration::MAX);
+    }
+    world.has_clients = false;
+    wait(world, SETTLE_TIME * 2)?;
     let ledger = Rc::new(Ledger::new(hash_tags(&latest_topology(&world.machines))));
     let drawn = random_machines(world, spec.minority() + 2);
     let (&lagging, victims) = drawn.split_first().expect("several were drawn");
@@ -43,11 +54,12 @@ pub(super) fn recover_shards(world: &mut World, spec: ClusterSpec) -> ScenarioRe
         let pause = world.random_duration(1_500);
         wait(world, pause)?;
     }
+    let _active = Active::new(Feature::Recovery);
     world.log(&format!("{} is partitioned", world.name(lagging)));
     let links = world.links_of(lagging);
     world.cut(links.clone(), Duration::MAX);
     let writing = Rc::clone(&ledger).write(victim, Phase::AtRisk);
-    world.sim.client("second-writer", async move {
+    world.sim.client("writer-at-risk", async move {
         writing.await;
         Ok(())
     });
@@ -67,10 +79,24 @@ pub(super) fn recover_shards(world: &mut World, spec: ClusterSpec) -> ScenarioRe
     ledger.allow_loss(|slot| {
         spec.has(Feature::Reshard) || topology.shard_of(slot).is_none_or(|it| recovered.contains(&it))
     });
+    for index in 0..world.machines.len() {
+        if !victims.contains(&index) {
+            world.repair(Repair::Links(to_clients(world, index)));
+        }
+    }
+    world.has_clients = true;
     interrupt_moves(world, 1)?;
+    restarts.restart_next(world);
+    if spec.has(Feature::SlowDisks) {
+        let fault = SlowDisk::random(&mut world.random);
+        world.slow_down_disk(lagging, fault, world.now() + SETTLE_TIME);
+    }
     run_client(world, "third-writer", Rc::clone(&ledger).write(survivor, Phase::After))?;
     run_client(world, "first-reader", Rc::clone(&ledger).check(survivor))??;
 
+    if spec.has(Feature::Goals) {
+        set_goal(world, "scaler", GoalChange::Scale(spec.nodes))?;
+    }
     bring_back(world, victims)?;
     expect_copies(world, spec.replication)?;
     run_client(world, "fourth-writer", Rc::clone(&ledger).write(victim, Phase::After))?;
@@ -88,6 +114,9 @@ pub(super) fn recover_all(world: &mut World) -> ScenarioResult<BTreeSet<ShardId>
         {
             world.log(&format!("shard {shard} is recovered"));
             recovered.insert(shard);
+            if latest_topology(&world.machines).slot_owners().any(|owner| owner.id == shard) {
+                world.requests.has_recovered_slots.set(true);
+            }
         }
         match latest_topology(&world.machines).shards().keys().find(|next| **next > shard) {
             Some(next) => shard = *next,

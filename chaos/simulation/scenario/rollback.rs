@@ -12,8 +12,9 @@ use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_inspect::status::ClusterStatus;
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 
-use super::client::{cut_off_the_usual_clients, lost_writes, remove_lost_writes, retry, run_client};
+use super::client::{cut_off_the_usual_clients, lost_writes, remove_lost_writes, run_client};
 use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, leaders, random_machines, replicas, wait};
+use crate::calls::retry;
 use crate::clients::STREAMS;
 use crate::cluster::ClusterSpec;
 use crate::final_checks::get_json;

@@ -10,9 +10,9 @@ use rivermark_types::{EntryId, Slot};
 use rivermark_workload::replies::id;
 use tokio::time::sleep;
 
+use crate::calls::{RETRY_PAUSE, retry};
 use crate::clients::connect;
 use crate::final_checks::ask;
-use crate::scenario::client::{RETRY_PAUSE, retry};
 
 /// Far ahead of the clock, so that `*` only counts up, and would repeat the ids of lost entries.
 const FUTURE_ID: &str = "99999999999999-1";

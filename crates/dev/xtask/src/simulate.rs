@@ -49,12 +49,8 @@ const RUNS: [(&str, &[&str]); 7] = [
             "46:new-addresses+large-move",
             "800:wrong-clocks",
             "830:false-alarm+large-move",
-            "870:standby+reshard",
+            "870:standby-commands+reshard",
             "871:functions+reshard",
-            "880:two-sites+scripts",
-            "881:two-sites+queues+reshard",
-            "890:archive+scripts",
-            "891:archive+queues+reshard",
         ],
     ),
     (
@@ -118,7 +114,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 71] = [
+const MUTANTS: [(&str, &str, &str); 73] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -171,12 +167,14 @@ const MUTANTS: [(&str, &str, &str); 71] = [
     ("repeat-resent-pop", "10", "scripts"),
     ("drop-packed-writes", "8", "scripts"),
     ("reverse-logged-messages", "8", "scripts"),
-    ("promote-without-resuming", "870", "standby"),
-    ("take-point-without-pause", "880", "two-sites"),
-    ("promote-without-completion", "880", "two-sites"),
-    ("show-before-commit", "880", "two-sites"),
-    ("archive-comparison-as-changes", "890", "archive"),
-    ("restore-without-completion", "890", "archive"),
+    ("promote-without-resuming", "870", "standby-commands"),
+    ("take-point-without-pause", "880", "standby"),
+    ("promote-without-completion", "880", "standby"),
+    ("show-before-commit", "880", "standby"),
+    ("archive-comparison-as-changes", "890", "archiver"),
+    ("restore-without-completion", "890", "archiver"),
+    ("hide-losses", "960", "standby+recovery"),
+    ("keep-memory-bound", "1", "tight-memory"),
     ("trust-own-clock", "800", "wrong-clocks"),
     ("ignore-heartbeat-delay", "800", "wrong-clocks"),
     ("drop-unverified", "816", "hidden-damage+backups+relaxed"),
@@ -191,6 +189,13 @@ const MUTANTS: [(&str, &str, &str); 71] = [
     ("end-before-purge", "658", "withheld-image"),
     ("wait-for-released-image", "678", "withheld-image+backups+relaxed+large-move"),
 ];
+/// Each fault in chaos/simulation/known_failures.rs, with the seed at which its search begins and the features of the search.
+const KNOWN_FAILURES: [(&str, &str, &str); 2] = [
+    ("archiver-keeps-disk-full", "1", "archiver+tight-disk"),
+    ("erasure-waits-for-archiver", "1", "archiver+erasure"),
+];
+/// All allowed pairs of features must be active at the same time within this many seeds. The search ends once they have been.
+const PAIR_SEEDS: &str = "2000";
 
 #[derive(Args)]
 pub struct SimulateArguments {
@@ -224,7 +229,7 @@ pub struct SimulateArguments {
 }
 
 /// Builds the simulation and runs it. The exit code says how a seed failed: 11 if a node's code panicked, 12
-/// if something was late or never done, 13 if a promise to clients was broken.
+/// if something was late or never done, 13 if a promise to clients was broken, 15 if it has met only a known failure.
 pub fn run(arguments: &SimulateArguments) -> Result<()> {
     let program = if arguments.guided {
         build_guided()?
@@ -287,6 +292,7 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
     let mut steps = vec![
         step("simulation repeats", &["--twice", "--only", "1:interrupted-change"]),
         step("simulation of accounts", &["--every-case", "--only", &AUDITS.join(",")]),
+        step("simulation of all pairs", &["--every-pair", "--seeds", PAIR_SEEDS]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(
@@ -296,6 +302,10 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
         let search = ["--mutant", mutant, "--first", first, "--with", features, "--seeds", MUTANT_SEEDS];
         // The first seed usually finds it, so a second one beside it would be wasted.
         step(&format!("simulation finds {mutant}"), &[&search[..], &["--jobs", "1"]].concat())
+    }));
+    steps.extend(KNOWN_FAILURES.map(|(known, first, features)| {
+        let search = ["--known", known, "--first", first, "--with", features, "--seeds", MUTANT_SEEDS];
+        step(&format!("simulation finds {known}"), &[&search[..], &["--jobs", "1"]].concat())
     }));
     steps
 }

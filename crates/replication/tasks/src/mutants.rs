@@ -151,6 +151,10 @@ pub enum Mutant {
     ArchiveComparisonAsChanges,
     /// A restore from an archive leaves out the writes that were in transit between shards.
     RestoreWithoutCompletion,
+    /// A source does not tell the follower of a standby that it has lost data.
+    HideLosses,
+    /// A leader does not raise the memory bound of its shard again, unless `maxmemory` is switched off.
+    KeepMemoryBound,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

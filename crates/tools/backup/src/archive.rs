@@ -29,7 +29,7 @@ mod tests;
 mod timeline;
 
 pub(crate) use commands::{exists_at, follow, forget, list, verify};
-pub use in_memory::{ArchivedPoint, InMemoryArchive};
+pub use in_memory::{ArchivedPoint, ArchiverSettings, InMemoryArchive};
 pub(crate) use losses::Databases;
 pub(crate) use reader::Archive;
 pub(crate) use timeline::Wanted;

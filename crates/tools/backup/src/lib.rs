@@ -43,7 +43,7 @@ mod verify;
 mod writer;
 
 pub use access::ShardAccess;
-pub use archive::{ArchivedPoint, InMemoryArchive};
+pub use archive::{ArchivedPoint, ArchiverSettings, InMemoryArchive};
 pub use arguments::{BackupArguments, ClusterArguments, RestoreArguments};
 pub use backup::backup;
 pub use in_memory::InMemoryBackup;

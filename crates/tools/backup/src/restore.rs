@@ -4,17 +4,17 @@
 //! stream shows its own progress, so the same command resumes from any machine. `existing.rs` skips streams that
 //! already exist, and `merge.rs` merges into them. `job_queues.rs` has the rules for queues that consist of many keys.
 
-pub(crate) mod existing;
-pub(crate) mod job_queues;
-pub(crate) mod loader;
-pub(crate) mod merge;
+mod existing;
+mod job_queues;
+mod loader;
+mod merge;
 mod merge_report;
-pub(crate) mod passes;
+mod passes;
 mod policies;
-pub(crate) mod queue_plan;
-pub(crate) mod restored;
-pub(crate) mod selection;
-pub(crate) mod source;
+mod queue_plan;
+mod restored;
+mod selection;
+mod source;
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};

@@ -5,6 +5,6 @@ pub mod platform;
 pub(crate) mod rpc;
 pub mod running;
 pub(crate) mod sampling;
-pub(crate) mod shutdown;
+pub mod shutdown;
 pub mod start;
 pub(crate) mod trends;

@@ -196,6 +196,7 @@ fn shard_row(
 ) -> Frame {
     let losses = losses
         .into_iter()
+        .take(if mutants::is_on(Mutant::HideLosses) { 0 } else { usize::MAX })
         .map(|(database, at)| Frame::Array(vec![number(database.get().into()), number(at.get())]));
     let changed_row = |(key, is_created): (StreamKey, bool)| key_row(&key, [number(is_created.into())]);
     let rename_row = |(key, uid): (StreamKey, StreamUid)| key_row(&key, [Frame::text(uid.to_string())]);

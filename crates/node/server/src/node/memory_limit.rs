@@ -16,6 +16,7 @@ use rivermark_commands::command::Bound;
 use rivermark_commands::{Command, Tiered};
 use rivermark_config::{Config, HISTORY_MEMORY_MIN};
 use rivermark_protocol::ReplyError;
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_shards::stored_by;
 use rivermark_stream::Machine;
 use tokio::sync::Mutex;
@@ -161,6 +162,10 @@ impl MemoryLimit {
                 stored_by(slice::from_ref(&replica)),
                 current,
             );
+            if mutants::is_on(Mutant::KeepMemoryBound) && current.is_some() && self.config.maxmemory.get() > 0
+            {
+                continue;
+            }
             bounds.extend(bound.map(|bound| (replica.shard(), bound)));
         }
         if is_short {

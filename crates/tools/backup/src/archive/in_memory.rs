@@ -3,7 +3,9 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::io;
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,7 +65,19 @@ impl Store for MemoryStore {
     }
 }
 
-/// An archive in a store that fails now and then. Its chains are short.
+/// The settings of an archiver that a simulation varies.
+#[derive(Clone, Copy, Debug)]
+pub struct ArchiverSettings {
+    pub interval: Duration,
+    /// `None` to delete nothing.
+    pub keep_days: Option<u32>,
+    /// 0 for no limit.
+    pub mib_per_second: u32,
+    /// The size below which no chain ends.
+    pub chain_bytes_min: u64,
+}
+
+/// An archive in a store that fails now and then.
 pub struct InMemoryArchive {
     store: Arc<MemoryStore>,
     /// By the ids of the points.
@@ -107,17 +121,19 @@ impl InMemoryArchive {
     pub async fn follow(
         &self,
         operator: AdminClient,
-        interval: Duration,
+        settings: ArchiverSettings,
         counter: &dyn Fn() -> u64,
     ) -> anyhow::Result<Infallible> {
         let source = Observer { source: RemoteSource::new(connect(operator).await?), archive: self, counter };
+        let ArchiverSettings { interval, keep_days, mib_per_second, chain_bytes_min } = settings;
         let options = Options {
             location: "memory".to_owned(),
             interval,
-            keep_days: Some(1),
-            mib_per_second: 0,
-            chain_bytes_min: 1 << 20,
-            takeover_after: interval,
+            keep_days,
+            mib_per_second,
+            chain_bytes_min,
+            // The previous archiver is always dead, and a short wait leaves more of a run for points.
+            takeover_after: Duration::from_millis(200),
             registration_timeout: Duration::from_secs(120),
         };
         Archiver::start(&source, Arc::clone(&self.store) as _, options).await?.run().await
@@ -125,6 +141,18 @@ impl InMemoryArchive {
 
     pub fn point_count(&self) -> usize {
         Index::list(&*self.store).map_or(0, |index| index.points().count())
+    }
+
+    /// Copies the files of the archive to a new directory, which is deleted with the result.
+    ///
+    /// # Errors
+    /// The temporary directory cannot be written.
+    pub fn to_directory(&self) -> io::Result<impl AsRef<Path> + use<>> {
+        let directory = tempfile::tempdir()?;
+        for (name, contents) in self.store.files.lock().iter() {
+            std::fs::write(directory.path().join(name), contents)?;
+        }
+        Ok(directory)
     }
 
     /// Whether a point of this time was stored, or was found to equal a stored one.

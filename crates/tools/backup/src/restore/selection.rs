@@ -27,10 +27,6 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    pub fn matching(patterns: Vec<Bytes>) -> Self {
-        Self { prefix: None, patterns, databases: Databases::ALL, skip_existing: false, no_retention: false }
-    }
-
     pub fn of(arguments: &RestoreArguments) -> Self {
         let bytes = |text: &std::ffi::OsString| Bytes::copy_from_slice(text.as_bytes());
         let mut patterns: Vec<Bytes> = arguments.patterns.iter().map(bytes).collect();

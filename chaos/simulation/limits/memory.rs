@@ -1,7 +1,7 @@
 //! Checks that `maxmemory` also applies to writes that reach a shard through another one: parts of transactions, and
 //! copies.
 //!
-//! This runs on the repaired cluster, because the limit would make the other clients' writes fail.
+//! This runs in the repaired cluster, where it knows which shards are full.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use crate::clients::connect;
 use crate::final_checks::ask;
 
+pub const REFUSAL: &str = "OOM command not allowed";
 /// Longer than it takes nodes to pass a limit on to their shards.
 const ENFORCED_WITHIN: Duration = Duration::from_millis(300);
 
@@ -21,7 +22,7 @@ const ENFORCED_WITHIN: Duration = Duration::from_millis(300);
 ///
 /// # Errors
 /// If the cluster does not serve.
-pub async fn check(nodes: u64, tags: &[String]) -> Result<Option<String>> {
+pub async fn check_writes_across_shards(nodes: u64, tags: &[String]) -> Result<Option<String>> {
     let keys: Vec<String> = tags.iter().map(|tag| format!("{tag}memory")).collect();
     for node in 1..=nodes {
         // A node that is at its limit refuses its own clients before any shard does.

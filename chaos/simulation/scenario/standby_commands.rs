@@ -1,4 +1,5 @@
-//! The scenario in which the cluster is first a source and then a standby, while its nodes lose power. Its client plays the follower of release 0.5.
+//! The scenario in which the cluster is first a source and then a standby, while its nodes lose power. Its client sends the released
+//! commands with which a program can copy key by key.
 
 use std::cell::Cell;
 
@@ -6,9 +7,10 @@ use rivermark_inspect::status::ClusterStatus;
 use rivermark_tests::Reply;
 use tokio::time::sleep;
 
-use super::client::{RETRY_PAUSE, cut_off_the_usual_clients, retry};
+use super::client::cut_off_the_usual_clients;
 use super::power_cuts::run_with_power_cuts;
 use super::{SETTLE_TIME, ScenarioResult};
+use crate::calls::{RETRY_PAUSE, field, integer, retry, send_once};
 use crate::clients::connect;
 use crate::final_checks::get_json;
 use crate::world::World;
@@ -309,10 +311,6 @@ async fn name_of_stream() -> ScenarioResult<&'static str> {
     if let [name] = found[..] { Ok(name) } else { Err(format!("the renamed stream has the names {found:?}")) }
 }
 
-pub(super) async fn send_once(node: u64, command: &[&str]) -> Option<Reply> {
-    connect(node).await.ok()?.command(command).await.ok()
-}
-
 /// Sends commands for these keys as one transaction of the follower. Returns the reply to EXEC.
 async fn copy(keys: &[&str], commands: &[&[&str]]) -> Option<Reply> {
     let mut connection = connect(1).await.ok()?;
@@ -324,14 +322,4 @@ async fn copy(keys: &[&str], commands: &[&[&str]]) -> Option<Reply> {
         connection.command(command).await.ok()?;
     }
     connection.command(&["EXEC"]).await.ok()
-}
-
-pub(super) fn field<'a>(reply: &'a Reply, name: &str) -> ScenarioResult<&'a Reply> {
-    let pair = reply.items().chunks_exact(2).find(|pair| pair[0].text().as_deref() == Some(name));
-    pair.map(|pair| &pair[1]).ok_or_else(|| format!("{reply:?} lacks {name}"))
-}
-
-pub(super) fn integer(reply: &Reply) -> i64 {
-    let Reply::Integer(number) = reply else { panic!("{reply:?} is not a number") };
-    *number
 }

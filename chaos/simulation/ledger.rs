@@ -9,13 +9,14 @@ use rivermark_commands::NoBlobs;
 use rivermark_commands::command::Fragment;
 use rivermark_stream::Machine;
 use rivermark_tests::Reply;
+use rivermark_workload::{Connection, Nodes};
 use tokio::time::sleep;
 
-use crate::clients::connect;
+use crate::calls::{RETRY_PAUSE, field, integer, retry, send_once};
+use crate::clients::SimulatedNodes;
+use crate::final_checks::ask;
 use crate::queues::backup::key;
-use crate::scenario::ScenarioResult;
-use crate::scenario::client::{RETRY_PAUSE, retry};
-use crate::scenario::standby::{field, integer, send_once};
+use crate::ranges;
 
 /// Write number n goes to the key n modulo 3, and is sent only when the one before it is acknowledged.
 const ORDERED: [&str; 3] = ["{a}ordered", "{b}ordered", "{c}ordered"];
@@ -28,11 +29,15 @@ const DEAD_LETTERS: &str = "{b}ledger-dead";
 /// The names that one stream has in turn.
 const NAMES: [&str; 3] = ["{a}rotated", "{a}rotated-again", "{b}rotated"];
 const ROTATED_ENTRIES: i64 = 40;
-const PAUSE: Duration = Duration::from_millis(20);
+/// The keys that have no policy, so that a restored copy stays as it is.
+pub const PLAIN_KEYS: [&str; 6] = [ORDERED[0], ORDERED[1], ORDERED[2], COUNTER, LIST, STREAM];
+/// The pause of each writer. The shorter it is, the more writes are in transit at a point.
+const PAUSE_MS: RangeInclusive<u64> = 10..=200;
 const RENAME_PAUSE: Duration = Duration::from_millis(700);
 
-pub(super) struct Ledger {
+pub struct Ledger {
     nodes: u64,
+    pause: Duration,
     /// The number of the last ordered write.
     pub acknowledged: Cell<u64>,
 }
@@ -46,10 +51,16 @@ impl Ledger {
         loop {
             let length = integer(&retry(1, &["XLEN", NAMES[0]]).await);
             if length == ROTATED_ENTRIES {
-                return Self { nodes, acknowledged: Cell::new(0) };
+                return Self { nodes, pause: ranges::draw_ms(PAUSE_MS), acknowledged: Cell::new(0) };
             }
             send_once(1, &["XADD", NAMES[0], &(length + 1).to_string(), "n", &"x".repeat(500)]).await;
         }
+    }
+
+    /// Returns how many ordered writes a copy may have, if it began when so many were acknowledged, and has just ended.
+    pub fn bounds_since(&self, acknowledged: u64) -> RangeInclusive<u64> {
+        // One more write may have been applied, and not acknowledged yet.
+        acknowledged..=self.acknowledged.get() + 1
     }
 
     pub fn is_changed_by(fragments: &[Fragment]) -> bool {
@@ -59,6 +70,7 @@ impl Ledger {
 
     pub async fn write(&self) -> Infallible {
         tokio::select! {
+            biased;
             never = self.write_in_order() => never,
             never = self.transact() => never,
             never = self.fail_jobs() => never,
@@ -76,16 +88,32 @@ impl Ledger {
         rand::random_range(1..=self.nodes)
     }
 
-    async fn write_in_order(&self) -> Infallible {
+    /// Keeps a connection to a random node until a command on it fails.
+    async fn repeat(
+        &self,
+        pause: Duration,
+        round: impl AsyncFn(&mut Connection) -> anyhow::Result<()>,
+    ) -> Infallible {
         loop {
+            if let Some(mut connection) = SimulatedNodes(self.nodes).connect_any(self.node()).await {
+                while round(&mut connection).await.is_ok() {
+                    sleep(pause).await;
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn write_in_order(&self) -> Infallible {
+        self.repeat(self.pause / 4, async |connection| {
             let number = self.acknowledged.get() + 1;
             // With GT, a repeated or late write changes nothing.
-            let write = ["ZADD", ORDERED[number as usize % 3], "GT", &number.to_string(), "last"];
-            match send_once(self.node(), &write).await {
-                Some(Reply::Integer(_)) => self.acknowledged.set(number),
-                _ => sleep(RETRY_PAUSE).await,
-            }
-        }
+            ask(connection, &["ZADD", ORDERED[number as usize % 3], "GT", &number.to_string(), "last"])
+                .await?;
+            self.acknowledged.set(number);
+            Ok(())
+        })
+        .await
     }
 
     async fn transact(&self) -> Infallible {
@@ -96,30 +124,22 @@ impl Ledger {
             &["XADD", STREAM, "*", "n", "1"],
             &["EXEC"],
         ];
-        loop {
-            if let Ok(mut connection) = connect(self.node()).await {
-                for command in commands {
-                    if !connection.command(command).await.is_ok_and(|reply| !reply.is_error()) {
-                        sleep(RETRY_PAUSE).await;
-                        break;
-                    }
-                }
+        self.repeat(self.pause, async |connection| {
+            for command in commands {
+                ask(connection, command).await?;
             }
-            sleep(PAUSE).await;
-        }
+            Ok(())
+        })
+        .await
     }
 
     async fn fail_jobs(&self) -> Infallible {
-        loop {
-            sleep(PAUSE).await;
-            let added = send_once(self.node(), &["XADD", JOBS, "*", "n", "1"]).await;
-            let Some(id) = added.filter(|reply| !reply.is_error()).and_then(|reply| reply.text()) else {
-                sleep(RETRY_PAUSE).await;
-                continue;
-            };
-            send_once(self.node(), &["XREADGROUP", "GROUP", "g", "ann", "STREAMS", JOBS, ">"]).await;
-            send_once(self.node(), &["XNACK", JOBS, "g", "FATAL", "IDS", "1", &id]).await;
-        }
+        self.repeat(self.pause, async |connection| {
+            let id = ask(connection, &["XADD", JOBS, "*", "n", "1"]).await?.text().unwrap_or_default();
+            ask(connection, &["XREADGROUP", "GROUP", "g", "ann", "STREAMS", JOBS, ">"]).await?;
+            ask(connection, &["XNACK", JOBS, "g", "FATAL", "IDS", "1", &id]).await.map(drop)
+        })
+        .await
     }
 
     async fn rename(&self) -> Infallible {
@@ -132,8 +152,8 @@ impl Ledger {
     }
 }
 
-/// The copy must have the first n ordered writes and no others, for an n within the bounds, and the renamed stream once.
-pub(super) async fn check_order(node: u64, bounds: &[RangeInclusive<u64>]) -> ScenarioResult {
+/// Checks a cluster that has a copy. It must have the first n ordered writes and no others, for an n within the bounds, and the renamed stream once.
+pub async fn check_order(node: u64, bounds: &[RangeInclusive<u64>]) -> Result<(), String> {
     let mut numbers = Vec::new();
     for key in ORDERED {
         let score = retry(node, &["ZSCORE", key, "last"]).await.text();
@@ -146,8 +166,9 @@ pub(super) async fn check_order(node: u64, bounds: &[RangeInclusive<u64>]) -> Sc
     judge_order(numbers, bounds, lengths)
 }
 
-/// Transactions must be whole, and each failed job must be one dead letter.
-pub(super) async fn check_promoted(node: u64) -> ScenarioResult {
+/// Checks a promoted standby. Transactions must be whole, and each failed job must be one dead letter. If its point is recent, it must have
+/// both.
+pub async fn check_promoted(node: u64, is_recent: bool) -> Result<(), String> {
     let number = async |words: &[&str]| integer(&retry(node, words).await);
     let parts = [
         number(&["INCRBY", COUNTER, "0"]).await,
@@ -155,14 +176,14 @@ pub(super) async fn check_promoted(node: u64) -> ScenarioResult {
         number(&["XLEN", STREAM]).await,
     ];
     let failed = integer(field(&retry(node, &["XINFO", "POLICY", JOBS, "g"]).await, "dead-lettered")?);
-    if parts[0] == 0 || failed == 0 {
+    if is_recent && (parts[0] == 0 || failed == 0) {
         return Err(format!("the promoted standby has {} transactions and {failed} failed jobs", parts[0]));
     }
     judge_whole(parts, failed, number(&["XLEN", DEAD_LETTERS]).await)
 }
 
-/// Both checks, for the contents of a backup.
-pub(super) fn check_contents(contents: &Machine, bounds: RangeInclusive<u64>) -> ScenarioResult {
+/// Makes both checks on the contents of a backup.
+pub fn check_contents(contents: &Machine, bounds: RangeInclusive<u64>) -> Result<(), String> {
     let member = |name| {
         let members = contents
             .key_view(&key(name), contents.last_stamp())
@@ -187,7 +208,7 @@ fn judge_order(
     mut numbers: Vec<u64>,
     bounds: &[RangeInclusive<u64>],
     mut lengths: Vec<i64>,
-) -> ScenarioResult {
+) -> Result<(), String> {
     numbers.sort_unstable();
     let last = numbers[2];
     if numbers != [last.saturating_sub(2), last.saturating_sub(1), last] {
@@ -205,7 +226,7 @@ fn judge_order(
     Ok(())
 }
 
-fn judge_whole(parts: [i64; 3], failed: i64, dead_letters: i64) -> ScenarioResult {
+fn judge_whole(parts: [i64; 3], failed: i64, dead_letters: i64) -> Result<(), String> {
     if parts != [parts[0]; 3] {
         return Err(format!("the copy has {parts:?} parts of the same transactions"));
     }

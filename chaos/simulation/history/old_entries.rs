@@ -42,13 +42,13 @@ struct Stream {
     findings: Vec<String>,
 }
 
-pub struct Archive {
+pub struct OldEntries {
     nodes: u64,
     random: StdRng,
     streams: Vec<Stream>,
 }
 
-impl Archive {
+impl OldEntries {
     /// # Errors
     /// If the first node does not serve.
     pub async fn new(spec: ClusterSpec, seed: u64) -> Result<Self> {

@@ -10,17 +10,19 @@ use rivermark_backup::InMemoryBackup;
 use rivermark_tests::Reply;
 use tokio::time::{sleep, timeout};
 
-use super::ScenarioResult;
-use super::client::{RETRY_PAUSE, retry};
-use super::standby::integer;
+use super::{BackupFile, Restorer};
+use crate::calls::{RETRY_PAUSE, integer, retry};
 use crate::operator::operator;
 
 const QUEUES: usize = 8;
 const OLD_JOBS: usize = 4;
 /// A producer begins, and a merge is killed, within this time, which is about that of a merge.
 const DELAY_MS_MAX: u64 = 300;
+/// How the command reports that it has not restored a queue.
+const LEFT_OUT: &str = "1 queue is left out";
 
-pub(super) async fn merge_while_jobs_are_added(nodes: u64, cluster_id: u128) -> ScenarioResult {
+/// Runs in the repaired cluster, because the producer cannot repeat its commands safely.
+pub async fn merge_while_jobs_are_added(restorer: Restorer) -> Result<(), String> {
     let mut queues = Vec::new();
     for number in 0..QUEUES {
         let mut queue = Queue { name: format!("bull:{{{number}}}"), old_ids: Vec::new() };
@@ -31,16 +33,17 @@ pub(super) async fn merge_while_jobs_are_added(nodes: u64, cluster_id: u128) -> 
         queues.push(queue);
     }
     let backup = loop {
-        match InMemoryBackup::take(operator(cluster_id, nodes)).await {
+        match InMemoryBackup::take(operator(restorer.cluster_id, restorer.nodes), 0).await {
             Ok(backup) => break backup,
             Err(_) => sleep(RETRY_PAUSE).await,
         }
     };
+    let file = BackupFile::of(&backup).map_err(|error| format!("{error:#}"))?;
     let delay = || Duration::from_millis(rand::random_range(0..DELAY_MS_MAX));
     for (number, queue) in queues.iter().enumerate() {
         queue.delete().await;
         let pattern = queue.key("*");
-        let merge = || backup.merge_queues(operator(cluster_id, nodes), &pattern);
+        let merge = async || restorer.run_on(&file, &[&pattern], &["--merge"]).await;
         let may_be_killed = number % 2 == 0;
         let merge_twice = async {
             if may_be_killed {
@@ -56,7 +59,11 @@ pub(super) async fn merge_while_jobs_are_added(nodes: u64, cluster_id: u128) -> 
             queue.add("new").await
         };
         let (merged, added) = tokio::join!(merge_twice, produce);
-        let is_left_out = merged.map_err(|error| format!("cannot merge {pattern}: {error:#}"))?;
+        let is_left_out = match merged {
+            Ok(()) => false,
+            Err(error) if error.to_string() == LEFT_OUT => true,
+            Err(error) => return Err(format!("cannot merge {pattern}: {error:#}")),
+        };
         // A merge that was killed at its very end has restored the queue that the next one leaves out.
         let is_restored = !is_left_out || (may_be_killed && queue.is_old(&queue.old_ids[0]).await);
         queue.check(is_restored, &added?).await?;
@@ -79,7 +86,7 @@ impl Queue {
     }
 
     /// Returns the id of the job.
-    async fn add(&self, data: &str) -> ScenarioResult<String> {
+    async fn add(&self, data: &str) -> Result<String, String> {
         let id = integer(&retry(1, &["INCR", &self.key("id")]).await).to_string();
         if self.is_old(&id).await {
             return Err(format!("a new job would overwrite the restored job {}", self.key(&id)));
@@ -104,7 +111,7 @@ impl Queue {
             .collect()
     }
 
-    async fn check(&self, is_restored: bool, new_id: &String) -> ScenarioResult {
+    async fn check(&self, is_restored: bool, new_id: &String) -> Result<(), String> {
         let waiting = self.ids_in("wait").await;
         let taken = self.ids_in("taken").await;
         let mut expected = vec![new_id];

@@ -1,0 +1,252 @@
+//! The feature `standby`. The real follower copies the cluster to a second one for the whole run, and is killed now and then. The
+//! standby has faults of its own. At the end it is promoted, and must be the source at one instant.
+//!
+//! The follower must stop if the source has lost data, and only then. Its operator then accepts the loss, or keeps the copy.
+
+mod sites;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use rivermark_cluster::{Command, GoalChange};
+use rivermark_commands::point::{PointError, Selection};
+use rivermark_raft::AdminClient;
+use rivermark_standby::{Copied, Facts, Failure, Follower, Loss, Mode, Options, Refusal, Session, Start};
+use rivermark_tests::Reply;
+use rivermark_types::versions::PROTOCOL_VERSION;
+use rivermark_types::{NodeId, UnixMillis};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::sites::SimulatedSites;
+use crate::calls::{RETRY_PAUSE, retry, wait_until};
+use crate::cluster::{ClusterSpec, Machine, RPC_PORT, SECOND_SITE, host, latest_topology};
+use crate::features::Feature;
+use crate::features::activity::Active;
+use crate::ledger::{self, Ledger};
+use crate::network::SimulatedDialer;
+use crate::plan::Plan;
+use crate::ranges;
+use crate::world::{Requests, note};
+
+const STANDBY_NODES: u64 = 3;
+/// How long the follower looks for a point with writes in transit, which is the hardest one to promote.
+const SEARCH_FOR: Duration = Duration::from_secs(3);
+const FAULTS_DURING_PROMOTION_FOR: Duration = Duration::from_secs(2);
+/// How long a check of the copy waits for a standby that has faults.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Makes the machines of the standby. It is upgraded before its source, and has another number of shards.
+pub fn machines(source: ClusterSpec) -> Vec<Arc<Machine>> {
+    let shards = 1 + source.shards % 3;
+    let spec =
+        ClusterSpec { nodes: STANDBY_NODES, replication: 3, shards, version: PROTOCOL_VERSION, ..source };
+    (1..=spec.nodes).map(|node| Machine::new(SECOND_SITE + node, spec)).collect()
+}
+
+/// What the follower and its operator know of the run.
+pub struct Surroundings<'a> {
+    pub plan: Plan,
+    pub machines: &'a [Arc<Machine>],
+    pub ledger: &'a Ledger,
+    pub requests: &'a Requests,
+    pub has_faults: &'a dyn Fn() -> bool,
+    /// Whether the standby is to get its last point.
+    pub is_finishing: &'a dyn Fn() -> bool,
+}
+
+/// Why a process of the follower has ended.
+enum Exit {
+    /// It was killed, or has met an error. Its supervisor starts it again.
+    Failed,
+    Loss(Loss),
+    /// The standby has its last point, and another one is staged.
+    Finished,
+}
+
+struct Operator<'a> {
+    run: &'a Surroundings<'a>,
+    sites: SimulatedSites<'a>,
+    selection: Selection,
+    mode: Cell<Mode>,
+    /// Whether the standby is known to have a point.
+    has_copy: Cell<bool>,
+    has_seen_loss: Cell<bool>,
+}
+
+/// Follows the source until the run finishes, promotes the standby, and checks it.
+///
+/// # Errors
+/// Says which promise is broken.
+pub async fn run(run: &Surroundings<'_>) -> Result<()> {
+    wait_until(|| latest_topology(run.machines).cluster_id().is_some()).await;
+    // The trials flush the other databases, and each flush stops a follower that copies them.
+    let databases = if rand::random_ratio(1, 8) { None } else { Some(vec![0]) };
+    note(format!("the follower copies the databases {databases:?}"));
+    let operator = Operator {
+        run,
+        sites: SimulatedSites::new(run.plan.spec.nodes, run.ledger),
+        selection: Selection { databases, ..Selection::default() },
+        mode: Cell::new(Mode::Follow),
+        has_copy: Cell::new(false),
+        has_seen_loss: Cell::new(false),
+    };
+    let is_recent = tokio::select! {
+        biased;
+        is_recent = Box::pin(operator.supervise()) => is_recent?,
+        never = reshard(run) => match never {},
+    };
+    operator.promote(is_recent).await
+}
+
+impl Operator<'_> {
+    /// Runs one follower after another until the run finishes. Returns whether the standby has a recent point.
+    async fn supervise(&self) -> Result<bool> {
+        loop {
+            let was_finishing = (self.run.is_finishing)();
+            let killed = async {
+                sleep(ranges::up_to_ms(if rand::random() { 1_500 } else { 8_000 })).await;
+                wait_until(self.run.has_faults).await;
+            };
+            let exit = tokio::select! {
+                biased;
+                () = killed => Exit::Failed,
+                // The last follower compares all keys at every point.
+                () = wait_until(|| (self.run.is_finishing)() != was_finishing) => Exit::Failed,
+                exit = Box::pin(self.follow(was_finishing)) => exit?,
+            };
+            self.sites.disconnect();
+            match exit {
+                Exit::Failed => sleep(RETRY_PAUSE).await,
+                Exit::Finished => return Ok(true),
+                Exit::Loss(loss) => {
+                    note(format!("the follower stops, because {loss}"));
+                    let is_possible = self.run.plan.may_lose_writes() || self.selection.databases.is_none();
+                    ensure!(
+                        is_possible,
+                        "the source has lost nothing, but the follower stops because {loss}"
+                    );
+                    self.has_seen_loss.set(true);
+                    if self.has_copy.get() && rand::random_ratio(1, 4) {
+                        wait_until(self.run.is_finishing).await;
+                        return Ok(false);
+                    }
+                    sleep(ranges::draw_ms(100..=10_000)).await;
+                    self.mode.set(Mode::Resync);
+                }
+            }
+        }
+    }
+
+    /// Runs one process of the follower.
+    async fn follow(&self, is_last: bool) -> Result<Exit> {
+        let session = match self.begin_session().await {
+            Ok(session) => session,
+            Err(exit) => return Ok(exit),
+        };
+        // The command has 60 s and an hour.
+        let [first_check_after, check_interval] =
+            [60_000, 3_600_000].map(|ms_max| ranges::draw_ms(0..=if is_last { 0 } else { ms_max }));
+        let selection = self.selection.clone();
+        let mut follower = Follower::new(Options { reader: 1, selection, first_check_after, check_interval });
+        let _active = Active::new(Feature::Standby);
+        let began = Instant::now();
+        let mut is_verified = false;
+        loop {
+            let must_stop = self.run.requests.has_recovered_slots.get()
+                && self.has_copy.get()
+                && !self.has_seen_loss.get();
+            let copied = match follower.step(&self.sites, &session).await {
+                Ok(copied) => copied,
+                Err(Failure::Loss(loss)) => return Ok(Exit::Loss(loss)),
+                // A request of a killed follower has arrived late.
+                Err(Failure::Site(error)) if error.to_string().starts_with("NOTFOLLOWER") => {
+                    return Ok(Exit::Failed);
+                }
+                Err(Failure::Site(error)) => {
+                    session.note_outage(error.to_string()).await;
+                    continue;
+                }
+                Err(Failure::Point(PointError::Mismatch)) => bail!("the edits do not fit the copy"),
+                Err(Failure::Point(_) | Failure::ForeignPoint) => continue,
+                Err(failure) => bail!("the follower has failed with {failure:?}"),
+            };
+            ensure!(!must_stop, "the follower has copied a point of a source that was recovered");
+            self.has_copy.set(true);
+            self.check_copy(&copied).await?;
+            is_verified |= copied.is_verified;
+            if is_last
+                && is_verified
+                && (self.sites.has_writes_in_transit.get() || began.elapsed() > SEARCH_FOR)
+            {
+                self.sites.withholds_commits.set(true);
+                let _ = follower.step(&self.sites, &session).await;
+                self.check_copy(&copied).await?;
+                return Ok(Exit::Finished);
+            }
+        }
+    }
+
+    /// Starts as `rivermark import --standby` does. A resync saves nothing, because the source's clients have recorded their writes.
+    async fn begin_session(&self) -> Result<Session, Exit> {
+        let exit = |failure| if let Failure::Loss(loss) = failure { Exit::Loss(loss) } else { Exit::Failed };
+        let facts = Facts::read(&self.sites, self.selection.databases.clone()).await.map_err(exit)?;
+        let start = match facts.decide(self.mode.get()) {
+            Ok(start) => start,
+            Err(Refusal::Loss(loss)) => return Err(Exit::Loss(loss)),
+            Err(_) => return Err(Exit::Failed),
+        };
+        let session = Session::new(&facts, start, "east:6379".to_owned(), String::new());
+        if start == Start::SaveFirst {
+            // A resync does so only if it renames or deletes keys.
+            if rand::random() {
+                self.has_copy.set(false);
+                session.report_incomplete(&self.sites).await.map_err(exit)?;
+            }
+            session.accept_losses(&self.sites).await.map_err(exit)?;
+            self.mode.set(Mode::Follow);
+        }
+        Ok(session)
+    }
+
+    async fn check_copy(&self, copied: &Copied) -> Result<()> {
+        ensure!(copied.differing.is_none(), "the copy of {:?} differs from the source", copied.differing);
+        let bounds = self.sites.bounds_at(copied.time);
+        match timeout(CHECK_TIMEOUT, ledger::check_order(SECOND_SITE + 1, &bounds)).await {
+            Ok(Err(what)) => bail!("{what}"),
+            Ok(Ok(())) | Err(_) => Ok(()),
+        }
+    }
+
+    async fn promote(&self, is_recent: bool) -> Result<()> {
+        note("the standby is promoted".to_owned());
+        let faults = async {
+            self.run.requests.standby_faults.set(true);
+            sleep(FAULTS_DURING_PROMOTION_FOR).await;
+            self.run.requests.standby_faults.set(false);
+        };
+        let ((), reply) = tokio::join!(faults, retry(SECOND_SITE + 1, &["XSTANDBY", "PROMOTE"]));
+        let Reply::Integer(time) = reply else { bail!("the promotion names no time") };
+        let node = SECOND_SITE + 2;
+        let bounds = self.sites.bounds_at(UnixMillis::new(time as u64));
+        ledger::check_order(node, &bounds).await.map_err(anyhow::Error::msg)?;
+        ledger::check_promoted(node, is_recent).await.map_err(anyhow::Error::msg)
+    }
+}
+
+/// Reshards the standby while there are faults, if the source is resharded too.
+async fn reshard(run: &Surroundings<'_>) -> Infallible {
+    let cluster_id = latest_topology(run.machines).cluster_id().expect("the standby has bootstrapped");
+    let nodes = run.machines.iter().map(|machine| (NodeId::new(machine.id), host(machine.id, RPC_PORT)));
+    let operator = AdminClient::new(Arc::new(SimulatedDialer), cluster_id, &BTreeMap::from_iter(nodes));
+    loop {
+        sleep(Duration::from_millis(rand::random_range(1_000..5_000))).await;
+        if run.plan.spec.has(Feature::Reshard) && (run.has_faults)() {
+            // After a refusal or an outage, the next round tries again.
+            let _ = operator.propose(&Command::SetGoal(GoalChange::Reshard(rand::random_range(1..=4)))).await;
+        }
+    }
+}
