@@ -134,6 +134,7 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     let bytes = selection.bytes_in(&catalog)?;
     let policies = chain.check(selection.streams(&catalog), bytes)?;
     let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
+    check_upgrade_window(&remote.topology).map_err(anyhow::Error::msg)?;
     let unfinished = how_to_resume(arguments);
     let source = Source {
         chain: &chain,
@@ -343,7 +344,6 @@ async fn begin(remote: &RemoteCluster, source: &Source<'_>) -> anyhow::Result<Mo
     let conflict = if selection.skip_existing { None } else { find_conflict(remote, source).await? };
     let mode = Mode::choose(selection.skip_existing, selection.prefix.as_deref(), conflict.is_some())
         .with_context(|| conflict.unwrap_or_default())?;
-    check_upgrade_window(&remote.topology).map_err(anyhow::Error::msg)?;
     // Users come first, so that the streams are never open to more people than they were.
     if selection.includes_metadata(mode) {
         restore_metadata(remote, &chain.latest().topology).await?;

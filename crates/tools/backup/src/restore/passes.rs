@@ -3,7 +3,6 @@
 
 use rivermark_commands::command::{MergeMode, MergeRefusal, MergeResult};
 use rivermark_output::say_err;
-use rivermark_types::versions;
 
 use crate::listing::ListedStream;
 use crate::loads::Target;
@@ -135,8 +134,7 @@ impl Steps<'_> {
     async fn publish(&mut self) -> anyhow::Result<()> {
         let counters = self.queues.counters(QueueState::Loaded);
         let all_ids = self.queues.ids(QueueState::Loaded);
-        let can_join = self.remote.topology.version() >= versions::JOINED_VALUES;
-        let mode = if can_join { MergeMode::Join } else { MergeMode::Whole };
+        let mode = MergeMode::Join;
         for (counter, result) in counters.iter().zip(self.merge(&counters, mode).await?) {
             // The counter was missing or lower, so the queue has been deleted since it was claimed.
             if !matches!(result, MergeResult::Kept { .. }) {
