@@ -251,7 +251,7 @@ impl Machine {
         self.disk.lock().files.clone()
     }
 
-    /// Must be called when the process ends.
+    /// Ends the process's access to the machine. Must be called when the process ends.
     pub fn crash(&self, unsynced: CrashOptions) {
         self.disk.lock().crash(unsynced);
         self.exit_reason.lock().take();

@@ -62,7 +62,7 @@ impl HistorySizes {
         }
     }
 
-    /// For scenarios that need many blobs, and reads that reach the disk.
+    /// Shrinks the sizes, for scenarios that need many blobs, and reads that reach the disk.
     pub fn cold(self) -> Self {
         let options = HistoryOptions { memory_bytes: self.options.memory_bytes.min(2 * KIB), ..self.options };
         Self { options, block_entries: self.block_entries.min(3), ..self }
@@ -149,7 +149,7 @@ impl HistoryObserver {
             .then(|| "has found its history damaged, although no fault has touched it".to_owned())
     }
 
-    /// Must be called when the process ends, because the next one counts from zero.
+    /// Adds the counts of the process to the totals. Must be called when the process ends, because the next one counts from zero.
     pub fn end_incarnation(&mut self) {
         self.earlier += std::mem::take(&mut self.current);
     }

@@ -33,7 +33,7 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// For a scenario. Only the first fault of a run may be a directory copy.
+    /// Makes a nemesis that copies no directory. Only the first fault of a run may do that.
     pub fn without_copies(world: &World) -> Self {
         Self { next: world.now(), copy: None }
     }
@@ -91,8 +91,8 @@ impl Nemesis {
         }
     }
 
-    /// No other fault is injected until the copy is restored, except that one of the other nodes may be partitioned
-    /// just before.
+    /// Copies the data directory of a random node. No other fault is injected until the copy is restored, except that one of the other
+    /// nodes may be partitioned just before.
     fn copy_directory(&mut self, world: &mut World) {
         let index = world.random_machine();
         let copy = DiskCopy::make(index, &world.machines[index], world.now());

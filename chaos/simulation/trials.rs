@@ -166,7 +166,7 @@ impl Trials {
         context
     }
 
-    /// With two tags, the first and the last of a trial's keys stay together through every migration.
+    /// Chooses the hash tags of a trial. With two tags, the first and the last of a trial's keys stay together through every migration.
     fn choose_tags(&self) -> (Layout, Vec<String>) {
         let shards = self.spec.shards;
         let is_resharded = self.spec.has(Feature::Reshard);

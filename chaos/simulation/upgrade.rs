@@ -48,7 +48,7 @@ pub fn has_reached(machines: &[Arc<Machine>], version: u32) -> bool {
     machines.iter().flat_map(|machine| machine.versions()).all(|known| known >= version)
 }
 
-/// Every version in a topology or a shard must be that of a release, and all members must support it.
+/// Checks that every version in a topology or a shard is that of a release, and that all members support it.
 pub fn check_versions(machines: &[Arc<Machine>]) {
     let topology = latest_topology(machines);
     let members = machines.iter().filter(|machine| topology.nodes().contains_key(&NodeId::new(machine.id)));

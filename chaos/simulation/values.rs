@@ -32,7 +32,7 @@ use crate::workload::values::ValueClients;
 
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// `None` if the seed has no values.
+/// Makes the clients of values. `None` if the seed has no values.
 pub fn clients(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Option<Rc<ValueClients>> {
     spec.has(Feature::Values).then(|| {
         let tags = (0..spec.tags()).map(|number| hash_tag(number, spec.tags())).collect();

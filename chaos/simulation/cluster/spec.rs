@@ -34,7 +34,7 @@ impl ClusterSpec {
         self.features.has(feature)
     }
 
-    /// Over how many hash tags a client spreads its keys. Each has its own shard, unless the cluster is resharded.
+    /// Returns over how many hash tags a client spreads its keys. Each has its own shard, unless the cluster is resharded.
     pub fn tags(self) -> u32 {
         if self.has(Feature::Reshard) { 3 } else { self.shards }
     }

@@ -115,7 +115,7 @@ pub fn check_disks(spec: ClusterSpec, machines: &[Arc<Machine>], values: &[Strin
     Ok(())
 }
 
-/// All files, and the blobs in those that are compressed.
+/// Reads all files, and the blobs in those that are compressed.
 fn contents(disk: &SimulatedFileSystem) -> Vec<u8> {
     let mut paths = vec![Path::new(DATA_DIRECTORY).to_owned()];
     let mut bytes = Vec::new();

@@ -113,7 +113,7 @@ impl Stream {
         self.entries.iter().filter(|(_, state)| **state == State::Present).map(|(id, _)| *id)
     }
 
-    /// All have one length, so that many frames have one length too.
+    /// Returns the payload of an entry. All have one length, so that many frames have one length too.
     fn payload(&self, id: u64) -> String {
         format!("{}-{id:04}", self.key)
     }

@@ -39,7 +39,7 @@ pub(super) fn run_client<T: 'static>(
     expect(world, &format!("the {name} is done"), |_| result.take())
 }
 
-/// This function has to be called by the client that uses it.
+/// Returns a function that makes an operator. The client that uses the operator has to call it.
 pub(super) fn operator(world: &World) -> impl FnOnce() -> AdminClient + use<> {
     let cluster_id =
         latest_topology(&world.machines).cluster_id().expect("the cluster has been bootstrapped");

@@ -16,8 +16,8 @@ use crate::cluster::{ClusterSpec, latest_topology};
 use crate::redundancy::shard_without_copies;
 use crate::world::{Repair, World};
 
-/// Two of five nodes die one after the other, and return much later. Then the number of replicas changes, and changes back.
-/// The short delay stays, so that the random faults also make nodes count as dead.
+/// Runs the scenario. Two of five nodes die one after the other, and return much later. Then the number of replicas changes, and changes
+/// back. The short delay stays, so that the random faults also make nodes count as dead.
 pub(super) fn kill_nodes_for_good(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
     run_client(world, "configurer", retry(1, &["CONFIG", "SET", "rebuild-after-seconds", "1"]))?;
     let victims = random_machines(world, 2);

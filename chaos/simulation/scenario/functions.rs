@@ -23,7 +23,7 @@ pub(super) fn flush_and_restore(world: &mut World) -> ScenarioResult {
     })
 }
 
-/// Each acknowledged change is in force on the other nodes.
+/// Checks that each acknowledged change is in force on the other nodes.
 async fn replace_functions([first, second, third]: [u64; 3], round: u64) -> ScenarioResult {
     let library =
         format!("#!lua name=rounds\nredis.register_function('round', function() return {round} end)");

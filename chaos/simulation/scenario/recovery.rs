@@ -27,8 +27,8 @@ use crate::restarts::Restarts;
 use crate::trials::hash_tags;
 use crate::world::{CLIENTS, Repair, World};
 
-/// One node is cut off, while the others take writes. Then so many of those die that they were a majority of some shards. After
-/// the recovery they return, with or without their disks, and perhaps first to each other alone.
+/// Loses a majority, and recovers from that. One node is cut off, while the others take writes. Then so many of those die that they were a
+/// majority of some shards. After the recovery they return, with or without their disks, and perhaps first to each other alone.
 ///
 /// The oracle allows no loss, so the usual clients are cut off until the shards are recovered, and from the old voters until the end.
 /// The tools, the archiver and the follower of a standby reach all nodes.
@@ -104,7 +104,8 @@ pub(super) fn recover_shards(world: &mut World, restarts: &mut Restarts) -> Scen
     (0..world.machines.len()).try_for_each(|index| remove_lost_writes(world, index))
 }
 
-/// Shard 0 comes first, and its recovery may bring back others that the newest topology lacked.
+/// Recovers the shards that need it, and returns them. Shard 0 comes first, and its recovery may bring back others that the newest topology
+/// lacked.
 pub(super) fn recover_all(world: &mut World) -> ScenarioResult<BTreeSet<ShardId>> {
     let mut recovered = BTreeSet::new();
     let mut shard = ShardId::METADATA;

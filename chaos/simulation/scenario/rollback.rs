@@ -31,7 +31,7 @@ struct Added {
     value: String,
 }
 
-/// One node is down while the other two acknowledge writes and lose power. One of those is restored from a copy, and
+/// Runs the scenario. One node is down while the other two acknowledge writes and lose power. One of those is restored from a copy, and
 /// forms a majority with the node that was down. Then the node with the writes returns.
 pub(super) fn lose_acknowledged_writes(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
     cut_off_the_usual_clients(world)?;

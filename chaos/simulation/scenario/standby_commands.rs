@@ -33,7 +33,7 @@ pub(super) fn follow_and_promote(world: &mut World) -> ScenarioResult {
     run_with_power_cuts(world, "follower", follow())
 }
 
-/// Every acknowledged write is in the next list of changes, whichever node is asked, unless a shard says that it has no list.
+/// Checks that every acknowledged write is in the next list of changes, whichever node is asked, unless a shard says that it has no list.
 async fn read_changes() -> ScenarioResult {
     let mut cursor: Vec<String> = Vec::new();
     let mut listed = 0;
@@ -84,7 +84,7 @@ async fn read_renames() -> ScenarioResult {
     Ok(())
 }
 
-/// Every node counts the entries of a range without those whose deletion was acknowledged.
+/// Checks that every node counts the entries of a range without those whose deletion was acknowledged.
 async fn read_counts() -> ScenarioResult {
     const KEY: &str = "{a}counted";
     for id in 1..=6 {
@@ -210,7 +210,7 @@ fn cursor_of(row: &[Reply]) -> [String; 2] {
     [integer(&row[0]).to_string(), format!("{}{stamp}", integer(&row[1]))]
 }
 
-/// Only the follower writes until the promotion, and only clients after it.
+/// Checks that only the follower writes until the promotion, and only clients after it.
 async fn follow() -> ScenarioResult {
     retry(1, &["XSTANDBY", "FOLLOW", FOLLOWER, "0", "east:6379", "id", "", "v1"]).await;
     let create: [&[&str]; 4] = [

@@ -48,7 +48,7 @@ impl Ledger {
         Self { tags, added: Default::default(), values: Default::default(), is_stopped: Default::default() }
     }
 
-    /// Each shard sends transactions and moves to the next. `AtRisk` goes on until it is stopped.
+    /// Writes through a node. Each shard sends transactions and moves to the next. `AtRisk` goes on until it is stopped.
     pub(super) async fn write(self: Rc<Self>, node: u64, phase: Phase) {
         let write_from = async |first: usize| {
             let tags = [first, first + 1].map(|index| self.tags[index % self.tags.len()].as_str());
@@ -91,7 +91,7 @@ impl Ledger {
         self.is_stopped.set(true);
     }
 
-    /// In these slots, the writes that the survivor has missed may be gone.
+    /// Lets the writes that the survivor has missed be gone, in these slots.
     pub(super) fn allow_loss(&self, is_recovered: impl Fn(Slot) -> bool) {
         for added in self.added.borrow_mut().iter_mut() {
             added.may_be_lost = added.phase == Phase::AtRisk && is_recovered(Slot::of(added.key.as_bytes()));

@@ -436,7 +436,7 @@ fn set(
     }
 }
 
-/// Every command and subcommand.
+/// Lists every command and subcommand.
 fn every_command() -> impl Iterator<Item = &'static CommandSpec> {
     table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
 }

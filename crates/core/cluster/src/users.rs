@@ -199,7 +199,7 @@ impl User {
         name.len() + ITEM_BYTES + self.bytes()
     }
 
-    /// Approximate size in memory and in messages.
+    /// Returns the approximate size in memory and in messages.
     fn bytes(&self) -> usize {
         let hashes = match &self.passwords {
             Passwords::NoPass => 0,
@@ -263,7 +263,7 @@ impl Users {
         self.records.get(name).map(|record| &**record)
     }
 
-    /// All users, ordered by name.
+    /// Lists all users, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &UserRecord)> {
         self.records.iter().map(|(name, record)| (name, &**record))
     }

@@ -613,7 +613,7 @@ impl RaftNode {
         stalled.map(|(_, (shard, _))| *shard).collect()
     }
 
-    /// For how much of the time since its start this node has kept any of its replicas from making progress.
+    /// Returns for how much of the time since its start this node has kept any of its replicas from making progress.
     pub fn stalled_for(&self) -> Duration {
         Duration::from_millis(self.stalled_ms.load(Ordering::Relaxed))
     }

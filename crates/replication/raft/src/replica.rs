@@ -303,7 +303,7 @@ impl Replica {
         self.cell.read(|machine| read(downcast(machine)))
     }
 
-    /// See [`MachineCell::load_epoch`].
+    /// Returns [`MachineCell::load_epoch`].
     pub fn load_epoch(&self) -> Option<u64> {
         self.cell.load_epoch()
     }
@@ -1146,7 +1146,7 @@ impl Replica {
             && metrics.membership_config.membership().get_node(&self.id).is_none()
     }
 
-    /// See [`crate::Leadership::followed_term`].
+    /// Returns [`crate::Leadership::followed_term`].
     pub(crate) fn followed_term(&self) -> Term {
         let last = self.raft.data_metrics().borrow_watched().last_log;
         self.leadership().borrow().followed_term(Term::new(last.map_or(0, |id| id.leader_id.term)))

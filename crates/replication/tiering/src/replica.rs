@@ -396,7 +396,8 @@ impl ReplicaHistory {
         }
     }
 
-    /// This call must return before the log entry is answered, or a crash could leave a client with a result that no replay repeats.
+    /// Writes the copies of blobs that a replay of the log needs. This call must return before the log entry is answered, or a crash could
+    /// leave a client with a result that no replay repeats.
     pub async fn write_copies(self: &Arc<Self>, index: u64, copies: Copies) -> io::Result<()> {
         if copies.blobs.is_empty() {
             return Ok(());

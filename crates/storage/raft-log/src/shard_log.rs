@@ -150,7 +150,7 @@ impl ShardLog {
         }
     }
 
-    /// Same as [`Self::healthy`], but also fails if the log has failed.
+    /// Does the same as [`Self::healthy`], but also fails if the log has failed.
     fn readable(&self) -> Result<MutexGuard<'_, ShardIndex>, LogError> {
         match self.handle.shared.queue.failed() {
             Some(failed) => Err(failed.into()),
@@ -158,7 +158,7 @@ impl ShardLog {
         }
     }
 
-    /// Set if the shard is out of service.
+    /// Returns the corruption that has put the shard out of service, if any.
     pub fn corruption(&self) -> Option<Corruption> {
         self.cell.lock().corruption.clone()
     }
@@ -222,8 +222,8 @@ impl ShardLog {
         Ok(self.readable()?.id_at(index.get()))
     }
 
-    /// Total payload size of the entries after `last`, or of all entries if it is `None`. Returns `None` if
-    /// some of them are purged.
+    /// Returns the total payload size of the entries after `last`, or of all entries if it is `None`. Returns `None` if some of them are
+    /// purged.
     pub fn bytes_after(&self, last: Option<LogIndex>) -> Result<Option<u64>, LogError> {
         Ok(self.readable()?.bytes_from(last.map_or(0, |last| last.get() + 1)))
     }

@@ -80,7 +80,8 @@ fn open_files(paths: &[PathBuf]) -> anyhow::Result<Chain> {
     }
 }
 
-/// Also returns the connection, which it may have used. `names` gets the keys that it leaves out.
+/// Reads the wanted point of an archive as a backup. Also returns the connection, which it may have used. `names` gets the keys that it
+/// leaves out.
 async fn open_archive<'a>(
     location: &Path,
     arguments: &RestoreArguments,
@@ -235,7 +236,7 @@ async fn load(
     Ok((restored, skipped))
 }
 
-/// Repeating a merge changes nothing, so an interrupted one simply starts again.
+/// Merges the selected keys, and reports the result. Repeating a merge changes nothing, so an interrupted one simply starts again.
 async fn run_merge(
     remote: &RemoteCluster,
     source: &Source<'_>,

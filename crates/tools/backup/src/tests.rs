@@ -127,7 +127,7 @@ fn restored(files: &[Vec<u8>]) -> Machine {
     )
 }
 
-/// Every key with its dump and its deadline.
+/// Lists every key with its dump and its deadline.
 fn contents(machine: &Machine) -> Vec<(StreamKey, [Outcome; 2])> {
     let describe = |key: StreamKey| {
         let deadline = Query::TimeToLive(TimeToLive { key: key.clone(), form: DeadlineForm::MillisLeft });

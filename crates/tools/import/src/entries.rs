@@ -45,7 +45,7 @@ pub(crate) struct Mismatch {
 }
 
 impl<'a> Pages<'a> {
-    /// Entries before `--since` are skipped.
+    /// Begins to read a span, without the entries before `--since`.
     pub fn new(job: &'a Job<'a>, key: &'a Key, source: &Stream, span: Span) -> Self {
         let rest = Some(job.arguments.since.max(*span.start())..=*span.end()).filter(|span| !span.is_empty());
         // Request one more than the length: a page that is not full proves that nothing follows.
@@ -54,7 +54,7 @@ impl<'a> Pages<'a> {
         Self { job, key, rest, entry_bytes: source.entry_bytes, count_max, is_small }
     }
 
-    /// Also covers the entries before `--since`.
+    /// Begins to read a span, including the entries before `--since`.
     pub fn whole(job: &'a Job<'a>, key: &'a Key, source: &Stream, span: Span) -> Self {
         Self { rest: Some(span.clone()), ..Self::new(job, key, source, span) }
     }

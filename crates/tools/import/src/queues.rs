@@ -63,7 +63,7 @@ pub(crate) async fn delayed_page(server: &Server, key: &Key, start: EntryId) -> 
     Ok(Table::Delayed.page(Some(server), key, start).await?.unwrap_or_default())
 }
 
-/// Where a reader of delayed entries must stop, or a steady producer would keep it reading forever.
+/// Returns where a reader of delayed entries must stop, or a steady producer would keep it reading forever.
 async fn last_delayed(server: &Server, key: &Key) -> Result<EntryId> {
     let command = key.command("XREVRANGE").arg(&["+", "-", "COUNT", "1", "DELAYED"]).take();
     let Some(reply) = if_supported(server.query(key, command).await)? else { return Ok(EntryId::MAX) };
@@ -135,12 +135,12 @@ async fn end_waits(writer: &Writer<'_>, name: &Name, group: &Group) -> Result<()
     Ok(())
 }
 
-/// `None` if the user may not list them.
+/// Reads the target's default policies. `None` if the user may not list them.
 async fn target_defaults<'a>(job: &'a Job<'_>) -> Result<Option<&'a [DefaultPolicy]>> {
     Ok(job.queues.defaults.get_or_try_init(|| read::default_policies(&job.target)).await?.as_deref())
 }
 
-/// See [`Policies::surplus_in`]. `None` if the target has policies of its own that cannot be told from its defaults.
+/// Returns [`Policies::surplus_in`]. `None` if the target has policies of its own that cannot be told from its defaults.
 async fn surplus<'a>(
     job: &'a Job<'_>,
     key: &'a Key,
@@ -270,7 +270,7 @@ pub(crate) async fn copies_jobs(job: &Job<'_>, key: &Key, source: &Summary, grou
         && (job.target_error.is_some() || suspension::refusal(job, key).await?.is_none()))
 }
 
-/// `None` if the target can take what is missing.
+/// Says what the copy must leave out. `None` if the target can take what is missing.
 async fn omission(
     job: &Job<'_>,
     key: &Key,

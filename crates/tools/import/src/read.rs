@@ -23,7 +23,7 @@ pub(crate) async fn kind(server: &Server, key: &Key) -> Result<String> {
     text(server.query(key, key.command("TYPE")).await?)
 }
 
-/// Only for a server that [knows standbys](Server::knows_standbys).
+/// Reads what a key holds. Only for a server that [knows standbys](Server::knows_standbys).
 pub(crate) async fn content(server: &Server, key: &Key) -> Result<Content> {
     match server.query(key, key.command("XINFO IDENTITY")).await? {
         Value::Nil => Ok(Content::Nothing),
@@ -34,7 +34,7 @@ pub(crate) async fn content(server: &Server, key: &Key) -> Result<Content> {
     }
 }
 
-/// 0 if the key is missing or holds another type.
+/// Reads the length of a stream. It is 0 if the key is missing or holds another type.
 pub(crate) async fn length(server: &Server, key: &Key) -> Result<u64> {
     match server.query(key, key.command("XLEN")).await {
         Err(Fault::ConcurrentChange(_)) => Ok(0),
@@ -42,7 +42,7 @@ pub(crate) async fn length(server: &Server, key: &Key) -> Result<u64> {
     }
 }
 
-/// Empty if the key is missing or holds another type. Leaves out how many entries each group has read.
+/// Reads the groups of a stream. Empty if the key is missing or holds another type. Leaves out how many entries each group has read.
 pub(crate) async fn groups(server: &Server, key: &Key) -> Result<BTreeMap<Name, Group>> {
     match server.query(key, key.command("XINFO GROUPS")).await {
         Err(Fault::ConcurrentChange(_)) => Ok(BTreeMap::new()),
@@ -50,14 +50,14 @@ pub(crate) async fn groups(server: &Server, key: &Key) -> Result<BTreeMap<Name, 
     }
 }
 
-/// `None` if the server does not allow MEMORY USAGE, or the key is missing. The command can visit every node of the
-/// stream.
+/// Reads the size of a key. `None` if the server does not allow MEMORY USAGE, or the key is missing. The command can visit every node of
+/// the stream.
 pub(crate) async fn memory_usage(server: &Server, key: &Key) -> Result<Option<u64>> {
     let usage = server.query(key, key.command("MEMORY USAGE").arg("SAMPLES").arg(0).take()).await;
     Ok(if_supported(usage)?.and_then(|usage| count(usage).ok()))
 }
 
-/// `None` if the key is missing or holds another type.
+/// Reads the state of a stream. `None` if the key is missing or holds another type.
 pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>> {
     // The groups come first, so that they have read nothing beyond the stream's last id.
     let commands = ["XINFO GROUPS", "XINFO STREAM", "PTTL"].map(|words| key.command(words));
@@ -68,7 +68,7 @@ pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>>
     Stream::parse(stream, groups, deadline(server, key, now, integer(time_to_live)?).await?).map(Some)
 }
 
-/// From the reply to a PTTL that was answered at `now`.
+/// Computes a deadline from the reply to a PTTL that was answered at `now`.
 pub(crate) async fn deadline(
     server: &Server,
     key: &Key,
@@ -107,7 +107,7 @@ pub(crate) async fn policies(server: &Server, key: &Key, summary: &Summary) -> R
     Ok(policies)
 }
 
-/// `None` if the user may not list them.
+/// Reads the default policies. `None` if the user may not list them.
 pub(crate) async fn default_policies(server: &Server) -> Result<Option<Vec<DefaultPolicy>>> {
     if !server.may_be_rivermark() {
         return Ok(Some(Vec::new()));

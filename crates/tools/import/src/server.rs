@@ -242,7 +242,7 @@ impl Server {
         }
     }
 
-    /// Before Redis 7, INFO takes one section.
+    /// Reads sections of INFO. Before Redis 7, INFO takes one section.
     pub async fn info(&self, node_db: &NodeDatabase, sections: &[&str]) -> Result<Fields> {
         let mut fields = Fields::new();
         for reply in self
@@ -394,7 +394,8 @@ impl Server {
         Fault::of_stream_reply(&format!("{key} at {}", self.describe(node)), error)
     }
 
-    /// Does not wait for the reply's timeout if the node hangs, and another one can take its place.
+    /// Sends commands to a node, and returns the replies. Does not wait for the reply's timeout if the node hangs, and another one can take
+    /// its place.
     async fn exchange(
         &self,
         node_db: &NodeDatabase,
@@ -409,7 +410,7 @@ impl Server {
         }
     }
 
-    /// Any reply to the probe will do, so the user needs no permission for it.
+    /// Waits until a node stops answering probes. Any reply to the probe will do, so the user needs no permission for it.
     async fn until_unresponsive(&self, node: &Address) -> Fault {
         loop {
             sleep(PROBE_TIMEOUT).await;
@@ -441,7 +442,7 @@ impl Server {
         replies.map_err(|error| self.endpoint.unreachable(node, &error))
     }
 
-    /// Sorted. Empty if the server is not part of a cluster.
+    /// Returns the ranges of slots in order. There are none if the server is not part of a cluster.
     pub async fn slot_ranges(&self) -> Result<Vec<SlotRange>> {
         let rows = match self.send(cmd("CLUSTER").arg("SLOTS")).await {
             // Mistaking a cluster node for a standalone server would miss the streams of all other nodes.

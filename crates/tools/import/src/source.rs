@@ -33,7 +33,7 @@ impl Source {
         }
     }
 
-    /// Only for a source that cannot be a file: that of a standby, or one that has shown policies.
+    /// Returns the running source. Only for a source that cannot be a file: that of a standby, or one that has shown policies.
     pub fn cluster(&self) -> &Server {
         &self.live().expect("the source is a cluster").server
     }
@@ -56,7 +56,7 @@ impl Source {
         self.live().map(Live::last_event).unwrap_or_default()
     }
 
-    /// 0 if the key is missing or holds another type.
+    /// Reads the length of a stream. It is 0 if the key is missing or holds another type.
     pub async fn length(&self, key: &Key) -> Result<u64> {
         match self {
             Self::Live(live) => read::length(&live.server, key).await,
@@ -64,7 +64,7 @@ impl Source {
         }
     }
 
-    /// `None` if the key is missing or holds another type.
+    /// Reads the state of a stream. `None` if the key is missing or holds another type.
     pub async fn stream(&self, key: &Key) -> Result<Option<Stream>> {
         match self {
             Self::Live(live) => {

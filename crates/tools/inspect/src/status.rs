@@ -179,7 +179,7 @@ pub struct ShardStatus {
 }
 
 impl ShardStatus {
-    /// Its replicas, including those that are moving away.
+    /// Lists its replicas, including those that are moving away.
     pub fn all_replicas(&self) -> impl Iterator<Item = &ReplicaReport> {
         self.replicas.iter().chain(&self.outgoing)
     }
@@ -354,7 +354,7 @@ impl std::fmt::Display for ArchiveStatus {
     }
 }
 
-/// For people: `12 steps left, 3.0 GB to copy, about 50 s`.
+/// Describes the remaining work for people: `12 steps left, 3.0 GB to copy, about 50 s`.
 pub fn describe_left(goal: &GoalStatus) -> String {
     let steps = if goal.steps_left == 1 {
         "1 step".to_owned()

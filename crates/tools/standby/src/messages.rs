@@ -101,7 +101,7 @@ pub fn seal(value: &impl WireValue) -> Bytes {
     out.into()
 }
 
-/// `None` if the bytes are damaged.
+/// Decodes a sealed message. `None` if the bytes are damaged.
 pub fn open<T: WireValue>(sealed: &Bytes) -> Option<T> {
     let encoded = sealed.slice(..sealed.len().checked_sub(CHECKSUM_BYTES)?);
     if sealed[encoded.len()..] == crc32c::crc32c(&encoded).to_le_bytes() { decode(&encoded) } else { None }

@@ -199,7 +199,7 @@ fn goal_command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Usually a valid bootstrap, then arbitrary commands.
+/// Generates arbitrary commands, usually after a valid bootstrap.
 pub(crate) fn commands() -> impl Strategy<Value = Vec<Command>> {
     let first = prop_oneof![
         4 => (3u64..6, 1u32..6, 1u32..4).prop_map(|(nodes, shards, replicas)| bootstrap(nodes, shards, replicas)),

@@ -27,7 +27,7 @@ struct DryRun<'a> {
     parts: Vec<Option<Part>>,
 }
 
-/// See [`rivermark_commands::Tiered::dry_run`].
+/// Implements [`rivermark_commands::Tiered::dry_run`].
 pub(crate) fn dry_run(
     machine: &Machine,
     payload: &Bytes,

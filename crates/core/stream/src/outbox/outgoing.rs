@@ -210,7 +210,7 @@ impl Outbox {
         self.in_transit.get(&(group.key.clone(), group.group.clone())).copied().unwrap_or(0)
     }
 
-    /// For each shard pair, the numbers of the first and the last message that carries a dead letter.
+    /// Returns, for each shard pair, the numbers of the first and the last message that carries a dead letter.
     pub fn letter_numbers(&self) -> impl Iterator<Item = (ShardPair, (u64, u64))> {
         self.queues.iter().filter_map(|(shard_pair, queue)| {
             let letters = || queue.messages.iter().filter(|(_, message)| message.letter().is_some());

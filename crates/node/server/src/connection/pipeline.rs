@@ -182,7 +182,7 @@ impl Pipeline {
         self.output_max = if is_exhausted { SCARCE_OUTPUT_BYTES_MAX } else { CONNECTION_OUTPUT_BYTES_MAX };
     }
 
-    /// About how much the shards will return at once for the collected requests.
+    /// Estimates how much the shards will return at once for the collected requests.
     pub fn expected_bytes(&self) -> usize {
         if self.collecting.is_query() {
             (self.collected * self.read_pace.bytes_each).min(LIGHT_ANSWERS_BYTES_MAX)

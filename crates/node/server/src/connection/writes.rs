@@ -202,7 +202,7 @@ impl Writes {
     }
 }
 
-/// One transaction of all commands. Transactions do not nest, so those among the commands are replaced by their steps.
+/// Makes one transaction of all commands. Transactions do not nest, so those among the commands are replaced by their steps.
 fn flatten<'a>(commands: impl Iterator<Item = &'a Command>) -> Command {
     let mut steps = Vec::new();
     for command in commands {

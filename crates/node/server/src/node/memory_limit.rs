@@ -265,7 +265,7 @@ fn history_budget(wanted: u64, entries: u64, real: &RealMemory) -> u64 {
     affordable.max(HISTORY_MEMORY_MIN).min(wanted)
 }
 
-/// Memory is low while less than this is available.
+/// Returns the reserve. Memory is low while less than this is available.
 fn reserve(real: &RealMemory) -> u64 {
     (real.limit_bytes / 10).clamp(128 * MIB, 1024 * MIB).min(real.limit_bytes / 3)
 }

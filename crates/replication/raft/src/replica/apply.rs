@@ -61,7 +61,7 @@ pub trait EffectSink: Send + Sync + 'static {
     fn effects(&self, shard: ShardId, effects: Vec<Effect>);
     /// Receives the tally of each log entry that this node proposed. So every entry is counted by one node.
     fn tally(&self, shard: ShardId, tally: &Tally);
-    /// This node no longer leads the shard, and must send its waiters elsewhere.
+    /// Reports that this node no longer leads the shard, and must send its waiters elsewhere.
     fn leadership_lost(&self, shard: ShardId);
 
     /// Receives the messages of one batch on every replica, with their numbers.

@@ -93,7 +93,7 @@ impl LeaderTracker {
         (self.directory.leaders)(self.shard)
     }
 
-    /// `node` led a moment ago, according to itself or to a local replica.
+    /// Records a leader. `node` led a moment ago, according to itself or to a local replica.
     pub(crate) fn learned(&self, node: NodeId) {
         let changed = self.presumed_leader.send_if_modified(|presumed_leader| {
             let changed = *presumed_leader != Some(node);
@@ -105,8 +105,8 @@ impl LeaderTracker {
         }
     }
 
-    /// `node` refused a request. The caller tries the node that the refusal named, but only a success changes the
-    /// presumed leader. Otherwise two nodes with stale hints would send all callers back and forth.
+    /// Records that `node` refused a request. The caller tries the node that the refusal named, but only a success changes the presumed
+    /// leader. Otherwise two nodes with stale hints would send all callers back and forth.
     fn invalidate(&self, node: NodeId) {
         self.presumed_leader.send_if_modified(|presumed_leader| {
             let wrong = *presumed_leader == Some(node);
@@ -180,7 +180,7 @@ impl LeaderSearch {
         tracker.learned(self.target);
     }
 
-    /// Another source named the leader.
+    /// Records the leader that another source has named.
     pub(crate) fn follow(&mut self, leader: NodeId) {
         self.reset();
         self.target = leader;

@@ -178,7 +178,7 @@ impl Header {
         bytes.into()
     }
 
-    /// Where the body begins, according to the first bytes of a file.
+    /// Returns where the body begins, according to the first bytes of a file.
     pub fn length_in(start: &[u8]) -> Result<usize, Defect> {
         let mut length = start.get(PREAMBLE_BYTES - 4..PREAMBLE_BYTES).ok_or(Defect::Truncated)?;
         if !start.starts_with(MAGIC) {

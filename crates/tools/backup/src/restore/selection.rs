@@ -65,7 +65,7 @@ impl Selection {
         self.patterns.is_empty() && self.databases == Databases::ALL
     }
 
-    /// Deterministic for the same selection from the same backup.
+    /// Returns the id of a restore, which is the same for the same selection from the same backup.
     pub fn id(&self, backup: u64) -> u64 {
         // An earlier release, which has no `--db`, may have begun the restore.
         let databases =

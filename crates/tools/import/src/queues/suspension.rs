@@ -24,7 +24,7 @@ pub(crate) enum Upgrade {
     Avoid,
 }
 
-/// Must be called when the copy no longer exists.
+/// Forgets that a copy is suspended. Must be called when the copy no longer exists.
 pub(crate) fn forget(job: &Job<'_>, key: &Key) {
     job.queues.suspended.borrow_mut().remove(key);
 }
@@ -138,7 +138,7 @@ pub(crate) async fn resume(job: &Job<'_>, report: &mut Report) -> anyhow::Result
     Ok(())
 }
 
-/// Must be called however the import ends.
+/// Reports the copies that remain suspended. Must be called however the import ends.
 pub(crate) fn note_remaining(job: &Job<'_>) {
     let keys = suspended(job);
     if !keys.is_empty() {

@@ -83,7 +83,7 @@ impl Table<'_> {
         command.arg(id.to_string()).take()
     }
 
-    /// `None` if the server has no such table.
+    /// Reads a page of a table. `None` if the server has no such table.
     pub async fn page(
         self,
         server: Option<&Server>,
@@ -176,7 +176,8 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Every stream is asked for forged dead letters, and hardly any has some. Other pages count like those of a large group.
+    /// Returns how much the request for a page counts. Every stream is asked for forged dead letters, and hardly any has some. Other pages
+    /// count like those of a large group.
     fn weight(self) -> u64 {
         if self == Self::Forged { 0 } else { u64::MAX }
     }

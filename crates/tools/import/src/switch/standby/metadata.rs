@@ -83,7 +83,8 @@ async fn users(job: &Job<'_>, source: &Server) -> Result<Vec<Cmd>> {
     Ok(commands)
 }
 
-/// Neither names nor patterns have spaces, and ACL SETUSER joins the words of a selector again.
+/// Splits the list of users into the rules of each. Neither names nor patterns have spaces, and ACL SETUSER joins the words of a selector
+/// again.
 async fn rules_by_user(server: &Server) -> Result<BTreeMap<Name, Vec<Vec<u8>>>> {
     let mut users = BTreeMap::new();
     for line in list(server.send(cmd("ACL").arg("LIST")).await?)? {
