@@ -425,9 +425,10 @@ impl Machine {
             rpc: listen(self.rpc_port.load(Ordering::Relaxed))?,
             http: listen(HTTP_PORT)?,
         };
+        // A segment must hold a chunk of a move, or a page of the edits that a standby gets.
+        let has_large_entries = self.spec.has(Feature::LargeMove) || self.id > SECOND_SITE;
         let log = Options {
-            // Each chunk of a move must fit into a segment.
-            segment_bytes: if self.spec.has(Feature::LargeMove) { 2048 * KIB } else { 256 * KIB },
+            segment_bytes: if has_large_entries { 2048 * KIB } else { 256 * KIB },
             spare_segments_max: 1,
             cache_bytes: 32 * KIB,
             writer: WriterMode::Inline,

@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_checkers::availability::Availability;
 use rivermark_fs::{CrashOptions, Unsynced};
+use rivermark_output::with_causes;
 use rivermark_types::versions::PROTOCOL_VERSION;
 use turmoil::{Builder, Sim};
 
@@ -204,7 +205,7 @@ impl World {
         }
         self.pairs.observe(activity::current(&self.machines, self.has_clients));
         determinism::set_elapsed(self.now());
-        self.sim.step().map_err(|error| error.to_string())
+        self.sim.step().map_err(|error| with_causes(&*error))
     }
 
     /// Schedules the restart of processes that have exited, and repairs faults that have lasted long enough.

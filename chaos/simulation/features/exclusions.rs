@@ -33,8 +33,11 @@ fn of_scenario(scenario: Scenario, feature: Feature) -> Option<&'static str> {
         | (HungDisks | FalseAlarm | WrongClocks | HiddenDamage | RecoveryWithHiddenDamage, Reshard) => {
             "the scenario's expectations assume that the shards have no other work"
         }
-        (HungDisks | WrongClocks, TightDisk | TightMemory) => {
-            "the scenario times writes, which a limit would refuse"
+        (HungDisks | WrongClocks | CutOffRouter, TightDisk | TightMemory) => {
+            "the scenario expects writes to succeed in time, and a limit would refuse them"
+        }
+        (WrongClocks, Values | Scripts) => {
+            "the locks' clients read a shard's time from the ids of a stream, which do not go back when the time is reset"
         }
         (CalmResharding, TightDisk | TightMemory | Restarts | Upgrade | Recovery | Standby) => {
             "the feature brings faults, and no client of this scenario may see an error"
