@@ -160,6 +160,17 @@ fn a_standby_stays_complete_through_the_upgrade_of_both_sites_and_its_follower()
 }
 
 #[test]
+fn a_follower_with_another_selection_warns_that_the_copy_becomes_incomplete() {
+    const WARNING: &str = "cannot be promoted until";
+    let [source, standby] = start_sites(&binary());
+    for (options, warns) in [(&[][..], false), (&[], false), (&["--exclude", "cache:*"], true)] {
+        let follower = Follower::spawn(&binary(), &source, &standby, options);
+        standby.wait_until("the copy is complete", |_| follower.printed().contains("The copy is complete"));
+        assert_eq!(follower.printed().contains(WARNING), warns, "{options:?}");
+    }
+}
+
+#[test]
 fn a_source_of_the_previous_release_fails_over_and_back() {
     for_builds(is_previous, |old| {
         let [source, mut standby] = start_sites(old);
@@ -252,6 +263,33 @@ fn a_resync_switches_to_points_without_room_for_a_second_copy() {
         let saved = standby.data().with_extension("saved").display().to_string();
         Follower::run(&source, &standby, &["--resync", "--save", &saved], 0);
         assert_eq!(ask(&standby, "GETRANGE large:7 0 0").text().as_deref(), Some("b"));
+        assert_has_one_instant(&source, &standby);
+    });
+}
+
+#[test]
+fn a_resync_fits_although_the_keys_that_have_grown_come_before_those_that_have_shrunk() {
+    const VALUES: usize = 40;
+    const VALUE_BYTES: usize = 200_000;
+    for_builds(copies_by_key, |old| {
+        let [source, standby] = sites_copied_by(old);
+        let write_all = |tag: &str, bytes: usize| {
+            for n in 0..VALUES {
+                ok(&mut source.connect(0), &format!("SET {tag}{n} {}", "x".repeat(bytes)));
+            }
+        };
+        // Both tags belong to the source's first shard, and `{b}` has the lower slot.
+        write_all("{c}", VALUE_BYTES);
+        drop(Follower::start(old, &source, &standby));
+        write_all("{c}", 1);
+        write_all("{b}", VALUE_BYTES);
+        let maxmemory = VALUES * VALUE_BYTES * 9 / 8;
+        ok(&mut standby.connect(0), &format!("CONFIG SET maxmemory {maxmemory}"));
+
+        let saved = standby.data().with_extension("saved").display().to_string();
+        Follower::run(&source, &standby, &["--resync", "--save", &saved], 0);
+        assert_eq!(ask(&standby, "STRLEN {b}7"), Reply::Integer(VALUE_BYTES as i64));
+        assert_eq!(ask(&standby, "STRLEN {c}7"), Reply::Integer(1));
         assert_has_one_instant(&source, &standby);
     });
 }

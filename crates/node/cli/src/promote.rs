@@ -42,7 +42,8 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
             );
             if let Err(error) = report_copy_by_key(client).await {
                 say_err!(
-                    "rivermark: warning: cannot find out whether the copy is one instant of the source: {error:#}"
+                    "rivermark: warning: cannot find out whether the copy is one instant of the source. To learn that, run this \
+                     command again once the nodes run this release, as a user who may run XSTANDBY INFO. The node said: {error:#}"
                 );
             }
         }

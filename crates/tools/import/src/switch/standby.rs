@@ -67,8 +67,16 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         resync::ensure_temporary_names_are_selected(job, live).await?;
     }
     let selection = selection(job);
-    if !job.arguments.patterns.is_empty() && selection != facts.target.source.selection {
-        ensure_patterns_match(job, live).await?;
+    if selection != facts.target.source.selection {
+        if !job.arguments.patterns.is_empty() {
+            ensure_patterns_match(job, live).await?;
+        }
+        if start == Start::Continue && facts.target.complete_at.is_some() {
+            note(
+                "Warning: --match, --exclude or --db have changed, so the standby cannot be promoted until it has the new selection. If it \
+                 runs out of room meanwhile, although the selected keys would fit, run the import once with --resync.",
+            );
+        }
     }
     let session =
         job.session.get_or_init(|| Session::new(&facts, start, live.server.address().to_string(), selection));

@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use rivermark_commands::point::{PointError, Selection};
 use rivermark_output::human;
-use rivermark_standby::{Copied, Failure, Follower, Options};
+use rivermark_standby::{Copied, Failure, Follower, Options, RoleInfo, Site};
 use tokio::sync::Mutex;
 
 use super::moves::Contents;
@@ -24,7 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 #[error(
     "the standby's copy was made key by key, so it is not one instant, and the standby lacks the room to hold its first point beside \
      it. The copy is unchanged and can be promoted, but is no longer updated. Give the standby up to {} of free maxmemory and disk \
-     space, and start the follower again. Or run the import once with --resync, which needs no room for a second copy",
+     space, and start the follower again. Or run the import once with --resync, which needs that room only for one copy, but leaves \
+     nothing to promote until it has finished",
     human::bytes(*.source_bytes)
 )]
 pub(super) struct NoRoom {
@@ -46,6 +47,7 @@ impl Standby<'_> {
         let started_at = Instant::now();
         let mut refreshed_at = started_at;
         let mut topology_epoch = None;
+        let mut may_start_over = job.arguments.resync;
         job.progress.status("Copying");
         loop {
             let epoch = session.topology_epoch();
@@ -63,6 +65,10 @@ impl Standby<'_> {
                     }
                 }
                 Err(Failure::NoRoomForFirstPoint { source_bytes }) => bail!(NoRoom { source_bytes }),
+                Err(Failure::Point(PointError::Full)) if may_start_over && self.is_incomplete().await? => {
+                    may_start_over = false;
+                    Box::pin(self.delete_copy()).await?;
+                }
                 Err(failure) => self.note_failure(failure, age)?,
             }
             if refreshed_at.elapsed() >= REFRESH_INTERVAL {
@@ -71,6 +77,23 @@ impl Standby<'_> {
                 topology_epoch = None;
             }
         }
+    }
+
+    async fn is_incomplete(&self) -> anyhow::Result<bool> {
+        let role = self.job.with_retries(async || Ok(RoleInfo::read(self.job, Site::Standby).await?)).await?;
+        Ok(role.complete_at.is_none())
+    }
+
+    /// Deletes the selected keys, of which a resync has saved what the source lacks. A copy that is changed in place can outgrow both its
+    /// old size and its new one, because keys are copied in the order of their slots. A new copy never does.
+    async fn delete_copy(&self) -> anyhow::Result<()> {
+        let job = self.job;
+        note("The standby is full, so the resync deletes its incomplete copy and starts over.");
+        let keys = job.with_retries(async || discover::keys_of_target(job, None).await).await?;
+        if let Some((key, reason)) = self.delete(&keys, &mut Contents::new()).await?.first() {
+            bail!("cannot delete {key}: {reason}");
+        }
+        Ok(())
     }
 
     /// Warns of the keys that are not selected, or deletes them with `--prune`. They may be copies from a wider selection, but also all
