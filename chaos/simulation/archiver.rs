@@ -35,6 +35,8 @@ const RESTORED_PREFIX: &str = "archived:";
 pub enum Order {
     #[default]
     Follow,
+    /// It starts again, and so takes a point. A run is too short for a long interval to end by itself.
+    Restart,
     Stop,
     /// It starts again, stores its last points, and the archive is checked.
     Finish,

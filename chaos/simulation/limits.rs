@@ -36,7 +36,7 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a limit is kept during the faults. Scenarios must still get their writes through.
 const HOLD_MS_MAX: u64 = 2_500;
 /// How long the repaired cluster stays full before the data is deleted.
-const LAST_HOLD_MS: RangeInclusive<u64> = 100..=20_000;
+const LAST_HOLD_MS: RangeInclusive<u64> = 1_000..=20_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
@@ -165,7 +165,7 @@ impl Limit {
     ///
     /// # Errors
     /// The limit does not hold, or it refuses a consumer or the deletion.
-    pub async fn fill_and_delete(self, machines: &[Arc<Machine>]) -> Result<()> {
+    pub async fn fill_and_delete(self, machines: &[Arc<Machine>], when_full: impl Fn()) -> Result<()> {
         let mut client = connect(1).await?;
         let key = self.key();
         let mut first_entry = None;
@@ -181,6 +181,7 @@ impl Limit {
         let expected = if self == Self::Disk { disk::REFUSAL } else { memory::REFUSAL };
         ensure!(refusal.starts_with(expected), "a producer got {refusal}");
         note(format!("all nodes have reached a limit of {bytes} bytes on {self:?}"));
+        when_full();
         sleep(ranges::draw_ms(LAST_HOLD_MS)).await;
         match first_entry {
             Some(id) => disk::consume_and_trim(&mut client, key, id).await?,

@@ -59,7 +59,7 @@ pub async fn run(operator: AdminClient, is_over: impl Fn() -> bool) {
 ///
 /// # Errors
 /// If the cluster does not serve.
-pub async fn add_and_remove(tags: &[String], seed: u64) -> Result<Vec<String>> {
+pub async fn add_and_remove(nodes: u64, tags: &[String], seed: u64) -> Result<Vec<String>> {
     let [key, other_key] =
         [(0, "people"), (tags.len() - 1, "moved")].map(|(at, name)| tags[at].clone() + name);
     let mut client = connect(1).await?;
@@ -69,7 +69,10 @@ pub async fn add_and_remove(tags: &[String], seed: u64) -> Result<Vec<String>> {
     for (id, value) in (1..).zip(&values) {
         ask(&mut client, &["XADD", &key, &id.to_string(), "f", value]).await?;
         if id == ENTRIES / 2 {
-            ask(&mut client, &["SAVE"]).await?;
+            for node in 1..=nodes {
+                // A node without replicas refuses this.
+                connect(node).await?.command(&["SAVE"]).await?;
+            }
         }
     }
     for removal in REMOVALS {

@@ -29,7 +29,7 @@ pub(super) async fn check_deletions(shared: &Shared) -> Result<()> {
     let Shared { plan, machines, .. } = shared;
     let tags = hash_tags(&latest_topology(machines));
     if plan.spec.has(Feature::TightMemory) {
-        Limit::Memory.fill_and_delete(machines).await.context("maxmemory")?;
+        Limit::Memory.fill_and_delete(machines, || ()).await.context("maxmemory")?;
         limits::wait_until_lifted(machines).await.context("after a list was deleted")?;
         Limit::Memory.remove(machines);
         if tags.len() > 1 {
@@ -39,7 +39,8 @@ pub(super) async fn check_deletions(shared: &Shared) -> Result<()> {
     }
     if plan.spec.has(Feature::TightDisk) {
         let wait = async || limits::wait_until_lifted(machines).await;
-        Limit::Disk.fill_and_delete(machines).await.context("maxdisk")?;
+        let take_point = || shared.archiver_order.set(Order::Restart);
+        Limit::Disk.fill_and_delete(machines, take_point).await.context("maxdisk")?;
         check_beside_archiver(shared, KnownFailure::ArchiverKeepsDiskFull, wait)
             .await
             .context("after a trim")?;
@@ -51,7 +52,7 @@ pub(super) async fn check_deletions(shared: &Shared) -> Result<()> {
         Limit::Disk.remove(machines);
     }
     if plan.spec.has(Feature::Erasure) {
-        let values = erasure::add_and_remove(&tags, plan.seed).await?;
+        let values = erasure::add_and_remove(plan.spec.nodes, &tags, plan.seed).await?;
         let erase = async || erasure::erase(plan.spec.nodes).await;
         check_beside_archiver(shared, KnownFailure::ErasureWaitsForArchiver, erase)
             .await
