@@ -425,10 +425,16 @@ impl Machine {
             rpc: listen(self.rpc_port.load(Ordering::Relaxed))?,
             http: listen(HTTP_PORT)?,
         };
-        // A segment must hold a chunk of a move, or a page of the edits that a standby gets.
-        let has_large_entries = self.spec.has(Feature::LargeMove) || self.id > SECOND_SITE;
+        // A segment must hold a page of the edits that a standby gets, or a chunk of a move.
+        let segment_bytes = if self.id > SECOND_SITE {
+            4096 * KIB
+        } else if self.spec.has(Feature::LargeMove) {
+            2048 * KIB
+        } else {
+            256 * KIB
+        };
         let log = Options {
-            segment_bytes: if has_large_entries { 2048 * KIB } else { 256 * KIB },
+            segment_bytes,
             spare_segments_max: 1,
             cache_bytes: 32 * KIB,
             writer: WriterMode::Inline,

@@ -91,11 +91,11 @@ impl Limit {
         }
     }
 
-    /// Adds to the key until that is refused, and returns the error.
+    /// Adds to the key until that is refused. Returns how many bytes were added, and the error.
     ///
     /// # Errors
     /// The connection fails, or more than `bytes_max` are accepted.
-    async fn fill(self, connection: &mut Connection, bytes_max: u64) -> Result<String> {
+    async fn fill(self, connection: &mut Connection, bytes_max: u64) -> Result<(u64, String)> {
         let key = self.key().as_bytes();
         let mut value = vec![0; if self == Self::Disk { 32 * KIB } else { 8 * KIB } as usize];
         let mut added = 0;
@@ -107,12 +107,28 @@ impl Limit {
                 Self::Memory => connection.command(&[b"RPUSH", key, &value]).await?,
             };
             if let Reply::Error(error) = reply {
-                return Ok(error);
+                return Ok((added, error));
             }
             added += value.len() as u64;
-            ensure!(added <= bytes_max, "{added} bytes were accepted under a limit of {bytes_max}");
+            ensure!(added <= bytes_max, "more was accepted than the limit allows");
             sleep(ADD_PAUSE).await;
         }
+    }
+
+    /// Adds to the key until every attempt has been refused for a while. The first refusals end once a snapshot has freed the log.
+    async fn fill_for_good(self, connection: &mut Connection, mut bytes_max: u64) -> Result<()> {
+        let expected = if self == Self::Disk { disk::REFUSAL } else { memory::REFUSAL };
+        let mut accepted_at = Instant::now();
+        while accepted_at.elapsed() < disk::SNAPSHOT_WITHIN {
+            let (added, refusal) = self.fill(connection, bytes_max).await?;
+            ensure!(refusal.starts_with(expected), "a producer got {refusal}");
+            if added > 0 {
+                bytes_max -= added;
+                accepted_at = Instant::now();
+            }
+            sleep(RETRY_PAUSE * 2).await;
+        }
+        Ok(())
     }
 
     /// Lets random nodes reach the limit again and again, until `is_over`. Some of the data that fills them is left behind.
@@ -161,7 +177,7 @@ impl Limit {
         }
     }
 
-    /// Fills the repaired cluster up to the limit, and deletes that data and what the faults have left of it. The limit stays.
+    /// Fills the repaired cluster beyond the limit, and deletes that data and what the faults have left of it. The limit stays.
     ///
     /// # Errors
     /// The limit does not hold, or it refuses a consumer or the deletion.
@@ -174,12 +190,15 @@ impl Limit {
             first_entry = Some(ask(&mut client, &["XADD", key, "*", "f", "first"]).await?);
         }
         let bytes = self.draw_bytes(machines);
+        // Purging its log can give a node some room back much later. So the nodes are filled up to a higher limit.
+        let higher = bytes / 4 * 5;
+        for machine in machines {
+            self.set(machine, higher);
+        }
+        self.fill_for_good(&mut client, higher).await?;
         for machine in machines {
             self.set(machine, bytes);
         }
-        let refusal = self.fill(&mut client, bytes).await?;
-        let expected = if self == Self::Disk { disk::REFUSAL } else { memory::REFUSAL };
-        ensure!(refusal.starts_with(expected), "a producer got {refusal}");
         note(format!("all nodes have reached a limit of {bytes} bytes on {self:?}"));
         when_full();
         sleep(ranges::draw_ms(LAST_HOLD_MS)).await;

@@ -18,7 +18,7 @@ pub const LIMIT_BYTES: u64 = 3 * 1024 * 1024;
 pub const REFUSAL: &str = "OOM A node's disk is nearly full";
 const VALUE_BYTES: usize = 32 * 1024;
 /// Writes are refused only for a moment if a snapshot can free the log.
-const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3);
+pub const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3);
 
 /// Reads and acknowledges the next entry of a stream's group, which must have this id, and then trims all entries.
 pub async fn consume_and_trim(client: &mut Connection, key: &str, id: Reply) -> Result<()> {
