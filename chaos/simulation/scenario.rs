@@ -179,8 +179,7 @@ impl Scenario {
 /// Says what the cluster failed to do.
 pub fn recover(world: &mut World, restarts: &mut Restarts) -> ScenarioResult {
     wait(world, WARM_UP)?;
-    recovery::recover_shards(world, restarts)?;
-    heal(world)
+    recovery::recover_shards(world, restarts)
 }
 
 /// Replaces the first node of an upgrade, so that a scenario meets two versions.

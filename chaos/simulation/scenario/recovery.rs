@@ -17,7 +17,7 @@ use self::ledger::{Ledger, Phase};
 use super::client::{operator, remove_lost_writes, run_client, set_goal};
 use super::deaths::expect_copies;
 use super::goal::interrupt_moves;
-use super::{SETTLE_TIME, ScenarioResult, random_machines, wait};
+use super::{SETTLE_TIME, ScenarioResult, heal, random_machines, wait};
 use crate::calls::RETRY_PAUSE;
 use crate::cluster::latest_topology;
 use crate::disk::slow::SlowDisk;
@@ -101,6 +101,8 @@ pub(super) fn recover_shards(world: &mut World, restarts: &mut Restarts) -> Scen
     expect_copies(world, spec.replication)?;
     run_client(world, "fourth-writer", Rc::clone(&ledger).write(victim, Phase::After))?;
     run_client(world, "second-reader", ledger.check(victim))??;
+    // An old voter saves its lost writes when it learns of the recovery, which may be after the others have replaced it.
+    heal(world)?;
     (0..world.machines.len()).try_for_each(|index| remove_lost_writes(world, index))
 }
 

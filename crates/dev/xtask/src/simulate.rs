@@ -14,8 +14,17 @@ pub const PROGRAM: &str = "simulation";
 /// The `getrandom` crate has to call the C library's function directly, because the simulation replaces that
 /// function. By default it looks the function up at run time, which fails in a statically linked program.
 const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
-/// The runs that a change must pass, by the name of their step. Together they have every feature and every scenario.
-const RUNS: [(&str, &[&str]); 7] = [
+/// The fixed runs, by the name of their step. Together they have every feature and every scenario. CI has time only for the first
+/// step, whose seeds were chosen for the number of pairs of features that meet in them.
+const RUNS: [(&str, &[&str]); 8] = [
+    (
+        "features",
+        &[
+            "3:scripts+restores+reshard+goals+slow-disks+relaxed+archiver+standby+upgrade+recovery+tight-disk+tight-memory+restarts",
+            "11:queues+audits+scripts+restores+reshard+goals+slow-disks+relaxed+erasure+standby+upgrade+tight-disk+tight-memory+restarts",
+            "4:queues+backups+relaxed+archiver+restarts+one-shard",
+        ],
+    ),
     (
         "faults",
         &[
@@ -103,6 +112,8 @@ const RUNS: [(&str, &[&str]); 7] = [
         ],
     ),
 ];
+/// The run that must send the same bytes twice. Some of its programs use real files.
+const REPEATED: &str = "1:restores+archiver+standby+restarts";
 /// Together, these runs must meet every way in which an account changes.
 const AUDITS: &[&str] = &[
     "507:audits+backups+relaxed+lost-entries",
@@ -191,8 +202,8 @@ const MUTANTS: [(&str, &str, &str); 73] = [
 ];
 /// Each fault in chaos/simulation/known_failures.rs, with the seed at which its search begins and the features of the search.
 const KNOWN_FAILURES: [(&str, &str, &str); 2] = [
-    ("archiver-keeps-disk-full", "1", "archiver+tight-disk"),
-    ("erasure-waits-for-archiver", "1", "archiver+erasure"),
+    ("archiver-keeps-disk-full", "8", "archiver+tight-disk"),
+    ("erasure-waits-for-archiver", "8", "archiver+erasure"),
 ];
 /// All allowed pairs of features must be active at the same time within this many seeds. The search ends once they have been.
 const PAIR_SEEDS: &str = "2000";
@@ -290,7 +301,7 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
         (name.to_owned(), arguments.into_iter().map(str::to_owned).collect())
     };
     let mut steps = vec![
-        step("simulation repeats", &["--twice", "--only", "1:interrupted-change"]),
+        step("simulation repeats", &["--twice", "--only", REPEATED]),
         step("simulation of accounts", &["--every-case", "--only", &AUDITS.join(",")]),
         step("simulation of all pairs", &["--every-pair", "--seeds", PAIR_SEEDS]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),

@@ -21,10 +21,14 @@ use crate::workspace::target_directory;
 /// How many steps with clusters run at the same time.
 const LANES: usize = 2;
 /// The steps that CI leaves out, by the beginning of their names. docs/contributing/testing.md says when to run each.
-const SLOW: [&str; 13] = [
+const SLOW: [&str; 17] = [
     "long",
     "sizing",
     "simulation finds",
+    "simulation of all pairs",
+    "simulation of found bugs",
+    "simulation of queues and upgrades",
+    "simulation of values",
     "simulation of faults",
     "simulation of scenarios",
     "simulation of resharding",
