@@ -2,6 +2,7 @@
 
 use rivermark_tests::cluster::binary;
 use rivermark_tests::{Cluster, Reply};
+use rivermark_types::versions::PREVIOUS;
 
 use crate::cluster::upgrade::for_builds;
 use crate::import::client::{Client, both_sides, fields, number, wait_until};
@@ -310,7 +311,7 @@ fn an_earlier_release_is_a_source_and_takes_queues_after_its_upgrade() {
             earlier.restart(0);
             let mut old = Client::open(earlier.port(0));
             wait_until("a leader", || old.send("DBSIZE") == Reply::Integer(2));
-            assert!(old.text("INFO server").contains("rivermark_cluster_version:10"));
+            assert!(old.text("INFO server").contains(&format!("rivermark_cluster_version:{PREVIOUS}")));
             import(&new, &old, "").exits_with(0, &["300 delayed entries"]);
             assert_eq!(old.number("XGROUP REDRIVE jobs g"), 1);
         },
