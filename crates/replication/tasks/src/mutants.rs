@@ -153,8 +153,8 @@ pub enum Mutant {
     RestoreWithoutCompletion,
     /// A source does not tell the follower of a standby that it has lost data.
     HideLosses,
-    /// A leader does not raise the memory bound of its shard again, unless `maxmemory` is switched off.
-    KeepMemoryBound,
+    /// A node that has exceeded `maxmemory` does not notice that data is deleted.
+    StayOutOfMemory,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -94,6 +94,9 @@ impl MemoryLimit {
 
     fn count(&self, cluster: &ClusterHandle) -> u64 {
         let stored = stored_by(&cluster.raft.replicas()) + unattached_bytes(cluster);
+        if mutants::is_on(Mutant::StayOutOfMemory) && self.is_above_max(self.stored_bytes()) {
+            return self.stored_bytes();
+        }
         let before = self.stored.swap(stored, Ordering::Relaxed);
         let is_full = self.is_above_max(stored);
         if self.is_above_max(before) != is_full {
@@ -162,10 +165,6 @@ impl MemoryLimit {
                 stored_by(slice::from_ref(&replica)),
                 current,
             );
-            if mutants::is_on(Mutant::KeepMemoryBound) && current.is_some() && self.config.maxmemory.get() > 0
-            {
-                continue;
-            }
             bounds.extend(bound.map(|bound| (replica.shard(), bound)));
         }
         if is_short {
