@@ -268,28 +268,30 @@ fn a_resync_switches_to_points_without_room_for_a_second_copy() {
 }
 
 #[test]
-fn a_resync_fits_although_the_keys_that_have_grown_come_before_those_that_have_shrunk() {
-    const VALUES: usize = 40;
-    const VALUE_BYTES: usize = 200_000;
+fn a_resync_fits_although_a_stream_that_has_grown_comes_before_one_that_was_trimmed() {
+    const ENTRIES: usize = 80;
+    const ENTRY_BYTES: usize = 100_000;
     for_builds(copies_by_key, |old| {
         let [source, standby] = sites_copied_by(old);
-        let write_all = |tag: &str, bytes: usize| {
-            for n in 0..VALUES {
-                ok(&mut source.connect(0), &format!("SET {tag}{n} {}", "x".repeat(bytes)));
+        let fill = |key: &str| {
+            for _ in 0..ENTRIES {
+                ok(&mut source.connect(0), &format!("XADD {key} * n {}", "x".repeat(ENTRY_BYTES)));
             }
         };
-        // Both tags belong to the source's first shard, and `{b}` has the lower slot.
-        write_all("{c}", VALUE_BYTES);
+        // Both keys belong to the source's first shard, and `b` has the lower slot.
+        ok(&mut source.connect(0), "XGROUP CREATE b g 0 MKSTREAM");
+        fill("c");
         drop(Follower::start(old, &source, &standby));
-        write_all("{c}", 1);
-        write_all("{b}", VALUE_BYTES);
-        let maxmemory = VALUES * VALUE_BYTES * 9 / 8;
+        ok(&mut source.connect(0), "XTRIM c MAXLEN 0");
+        fill("b");
+        let maxmemory = ENTRIES * ENTRY_BYTES * 9 / 8;
         ok(&mut standby.connect(0), &format!("CONFIG SET maxmemory {maxmemory}"));
 
         let saved = standby.data().with_extension("saved").display().to_string();
-        Follower::run(&source, &standby, &["--resync", "--save", &saved], 0);
-        assert_eq!(ask(&standby, "STRLEN {b}7"), Reply::Integer(VALUE_BYTES as i64));
-        assert_eq!(ask(&standby, "STRLEN {c}7"), Reply::Integer(1));
+        let printed = Follower::run(&source, &standby, &["--resync", "--save", &saved], 0);
+        assert!(printed.contains("starts over"), "{printed}");
+        assert_eq!(ask(&standby, "XLEN b"), Reply::Integer(ENTRIES as i64));
+        assert_eq!(ask(&standby, "XLEN c"), Reply::Integer(0));
         assert_has_one_instant(&source, &standby);
     });
 }
