@@ -205,8 +205,13 @@ const KNOWN_FAILURES: [(&str, &str, &str); 2] = [
     ("archiver-keeps-disk-full", "8", "archiver+tight-disk"),
     ("erasure-waits-for-archiver", "8", "archiver+erasure"),
 ];
-/// All allowed pairs of features must be active at the same time within this many seeds. The search ends once they have been.
-const PAIR_SEEDS: &str = "2000";
+/// The search for all pairs of features has these in every run, and each of [`PAIR_VARIANTS`] in turn. Queues and audits exclude a
+/// recovery.
+const PAIR_FEATURES: &str = "scripts+restores+reshard+goals+slow-disks+relaxed+erasure+archiver+standby+upgrade+tight-disk+tight-memory+restarts";
+const PAIR_VARIANTS: [&str; 4] =
+    ["queues+audits", "recovery+one-shard", "queues+audits+one-shard", "recovery"];
+/// That search ends once all pairs have met, and fails after so many seeds.
+const PAIR_SEEDS: usize = 60;
 
 #[derive(Args)]
 pub struct SimulateArguments {
@@ -303,7 +308,7 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
     let mut steps = vec![
         step("simulation repeats", &["--twice", "--only", REPEATED]),
         step("simulation of accounts", &["--every-case", "--only", &AUDITS.join(",")]),
-        step("simulation of all pairs", &["--every-pair", "--seeds", PAIR_SEEDS]),
+        step("simulation of all pairs", &["--every-pair", "--only", &pair_seeds().join(",")]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(
@@ -321,7 +326,12 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
     steps
 }
 
-/// The runs that once found a bug: the headings of the files in chaos/seeds.
+fn pair_seeds() -> Vec<String> {
+    let variants = PAIR_VARIANTS.iter().cycle().take(PAIR_SEEDS);
+    (1..).zip(variants).map(|(seed, variant)| format!("{seed}:{PAIR_FEATURES}+{variant}")).collect()
+}
+
+/// Lists the runs that once found a bug: the headings of the files in chaos/seeds.
 fn regression_seeds() -> Vec<String> {
     let files = std::fs::read_dir(root().join("chaos/seeds")).into_iter().flatten().flatten();
     let texts = files.filter_map(|file| std::fs::read_to_string(file.path()).ok());
