@@ -41,6 +41,8 @@ pub(crate) struct DetachedSlots {
     pub keyspace: Keyspace,
     /// The held dead letters of the groups in the image.
     pub letters: HeldDeadLetters,
+    /// The last TIME that a script has got at the source. It is 0 before [`rivermark_types::versions::MIGRATED_SCRIPT_TIME`].
+    pub script_time_us: u64,
 }
 
 /// The source's shard-wide values when it detached the slots.

@@ -104,3 +104,6 @@ pub const CHAINED_POSITIONS: u32 = 11;
 pub const POINTS: u32 = 11;
 /// A merge can add the members of a saved list or sorted set to a live one.
 pub const JOINED_VALUES: u32 = 11;
+
+/// A migration passes the last TIME of a script on to the target.
+pub const MIGRATED_SCRIPT_TIME: u32 = 12;

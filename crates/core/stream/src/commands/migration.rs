@@ -56,6 +56,11 @@ fn detach(change: &mut Change<'_>, id: u64, kept: &[(Slot, Slot)]) -> BlobResult
         keyspace: change.keyspace.extract(leaves),
         // Held dead letters stay with their group, whose later dead letters would otherwise overtake them.
         letters: change.cross_shard.held.extract(|letter| leaves(letter.source.key.slot())),
+        script_time_us: if change.version() >= versions::MIGRATED_SCRIPT_TIME {
+            *change.script_time_us
+        } else {
+            0
+        },
     };
     // The memory limit moves with the keys, so that each shard keeps its free memory until the limits are set again.
     change.bounds.bytes_max =
@@ -78,6 +83,8 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
     change_slots(change, id, owned)?;
     change.attach_blobs(BlobId::new(head.last_blob));
     change.migration.last_attach = id;
+    // The shard's time may not have advanced since the source's last script, and the next one on these keys must get a later TIME.
+    *change.script_time_us = image.script_time_us.max(*change.script_time_us);
     if image.keyspace.timers().next(Timer::Lease).is_some() {
         // Nobody could acknowledge an entry since Detach, so consumers get that time again.
         let resumed = change.stamp.plus_ms(change.stamp.since_ms(head.stamp).min(LEASE_HOLD_MS));

@@ -49,7 +49,9 @@ pub(crate) fn migration_records(
             image.keyspace.objects().flat_map(move |(key, object)| snapshot_records(key, object, version));
         let removed =
             image.keyspace.removed_keys.iter().map(|removed| Record::of(tag::IMAGE_REMOVED_KEYS, removed));
-        once(head).chain(removed).chain(letters).chain(streams)
+        let script_time =
+            (image.script_time_us > 0).then(|| Record::of(tag::IMAGE_SCRIPT_TIME, &image.script_time_us));
+        once(head).chain(script_time).chain(removed).chain(letters).chain(streams)
     }))
 }
 
@@ -84,8 +86,14 @@ impl MigrationRestore {
                 let (head, key_version) = WireValue::decode(&mut reader)?;
                 let mut keyspace = Keyspace::default();
                 keyspace.restore_version(key_version);
-                self.image = Some(DetachedSlots { head, keyspace, letters: HeldDeadLetters::default() });
+                self.image = Some(DetachedSlots {
+                    head,
+                    keyspace,
+                    letters: HeldDeadLetters::default(),
+                    script_time_us: 0,
+                });
             }
+            (tag::IMAGE_SCRIPT_TIME, Some(image)) => image.script_time_us = u64::decode(&mut reader)?,
             (tag::IMAGE_REMOVED_KEYS, Some(image)) => {
                 image.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?)
             }

@@ -369,5 +369,5 @@ fn is_cross_shard(kind: u8) -> bool {
 }
 
 fn is_of_migration(kind: u8) -> bool {
-    matches!(kind, tag::MIGRATION..=tag::IMAGE_DEAD_LETTER | tag::IMAGE_REMOVED_KEYS)
+    matches!(kind, tag::MIGRATION..=tag::IMAGE_DEAD_LETTER | tag::IMAGE_REMOVED_KEYS | tag::IMAGE_SCRIPT_TIME)
 }

@@ -74,3 +74,5 @@ pub const HOLDS_POINT: u8 = 66;
 pub const STAGED_POINT: u8 = 67;
 pub const STAGED_REMOVAL: u8 = 68;
 pub const STAGED_EDITS: u8 = 69;
+// The tags from here on need `versions::MIGRATED_SCRIPT_TIME`.
+pub const IMAGE_SCRIPT_TIME: u8 = 70;

@@ -52,6 +52,26 @@ fn with_lease() -> Cluster {
 }
 
 #[test]
+fn the_time_of_scripts_moves_to_the_target_even_after_a_restart_of_the_source() {
+    let digest_of_target = |version: u32, script_time_us: u64| {
+        let mut source = host_with("j");
+        let mut target = host_with("dead");
+        for command in [Command::Version(version), Command::ScriptTime(script_time_us), detach_all()] {
+            apply(&mut source, command);
+        }
+        source.restart();
+        target.machine.offer_image(image_of(&source.machine, 5));
+        target.files.written.extend(source.files.written.clone());
+        apply(&mut target, Command::Version(version));
+        apply(&mut target, attach_all());
+        target.machine.digest()
+    };
+    let version = versions::MIGRATED_SCRIPT_TIME;
+    assert_ne!(digest_of_target(version, 7), digest_of_target(version, 8));
+    assert_eq!(digest_of_target(version - 1, 7), digest_of_target(version - 1, 8));
+}
+
+#[test]
 fn an_attach_changes_nothing_until_it_has_its_image() {
     let mut source = host_with("j");
     let mut target = host_with("dead");
