@@ -195,7 +195,13 @@ fn best_recipient(
     let useful = recipients.iter().enumerate().filter(|(_, recipient)| is_useful(recipient));
     let best = useful.min_by_key(|(_, recipient)| {
         let takes_all = donor.share == 0 && fits(donor, recipient, tolerated);
-        Reverse((takes_all, donor.shared_nodes(recipient), recipient.lacks()))
+        let shared_nodes = donor.shared_nodes(recipient);
+        let is_beside = shared_nodes == donor.nodes.len();
+        // Slots for other nodes are split off into a shard that may then choose another recipient. If the first recipient lacked only a
+        // few slots, the donor would split off as few again and again.
+        let split_off =
+            if takes_all || is_beside { 0 } else { recipient.lacks().min(donor.count - donor.share) };
+        Reverse((takes_all, is_beside, split_off, shared_nodes, recipient.lacks()))
     });
     best.map(|(index, _)| index)
 }

@@ -515,6 +515,32 @@ fn a_split_waits_for_its_nodes_and_for_disk_space_and_survives_the_replacement_o
     model.assert_equal_shares(2);
 }
 
+#[test]
+fn a_shard_does_not_give_its_surplus_away_one_slot_at_a_time() {
+    let mut model = Model::new(5, 9, 3);
+    let interrupted: [(GoalChange, &[u32]); 3] = [
+        (GoalChange::ScaleWithShards { nodes: 8, shards: 9 }, &[3424896, 1472247976, 1109404832, 0]),
+        (
+            GoalChange::ScaleWithShards { nodes: 7, shards: 13 },
+            &[
+                241322498, 890882216, 97492992, 1002009600, 821444608, 188621864, 1728631936, 2696768162,
+                340433194, 266496, 0, 567290580, 0, 560800000, 456242496, 18432, 0,
+            ],
+        ),
+        (GoalChange::Reshard(9), &[1834331280, 743076160]),
+    ];
+    for (change, rounds) in interrupted {
+        model.set(change).expect("possible");
+        for finished in rounds {
+            model.round(|shard| (finished | finished >> 1) >> (shard % 31) & 1 == 1);
+        }
+    }
+    model.finish();
+    model.reach(GoalChange::Reshard(12));
+    model.assert_equal_shares(12);
+    assert!(model.migrations <= 2 * (9 + 12), "{}", model.migrations);
+}
+
 fn resharding_change() -> impl Strategy<Value = GoalChange> {
     let slot =
         || prop::sample::select(vec![0, 1, 5461, 16383]).prop_map(|slot| Slot::new(slot).expect("a slot"));
