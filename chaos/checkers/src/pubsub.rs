@@ -3,6 +3,9 @@
 //! A message whose PUBLISH failed may arrive at any time or never, but not twice. Those of scripts and transactions are part of a
 //! commit: they arrive in the order of the commits, whether their publishers got a reply or not.
 //!
+//! A node that has skipped a subscriber's node says so with its next message, which the subscriber then does not get. But the messages of
+//! a commit are sent by the shard's leader, and the others by the publisher's node. Those of one can still arrive after the other's gap.
+//!
 //! `script_time_advances`: each of those scripts got a later TIME than the one before it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,7 +131,12 @@ fn first_mistake(messages: &[Message], subscriber: &Subscriber) -> Option<String
     messages.iter().enumerate().filter(is_missed).find_map(|(number, message)| {
         let answered_ns = message.answered_ns?;
         let missed = format!("missed message {number}, which was answered at {answered_ns} ns");
-        match last_of_publisher.get(&message.publisher).filter(|last| **last > number) {
+        let has_same_sender = |later: &&usize| {
+            let later = &messages[**later];
+            let are_plain = !message.is_in_commit && !later.is_in_commit;
+            are_plain && later.publisher == message.publisher && later.answered_ns.is_some()
+        };
+        match received.range(number..).find(has_same_sender) {
             Some(later) => Some(format!("{missed}, but got message {later} of the same publisher")),
             None => (subscriber.connected_ns > answered_ns + DISCONNECTED_WITHIN_NS)
                 .then(|| format!("{missed}, and was still connected at {} ns", subscriber.connected_ns)),

@@ -133,6 +133,25 @@ fn a_subscriber_gets_each_answered_message_or_is_disconnected() {
 }
 
 #[test]
+fn a_message_of_another_node_may_follow_a_gap_until_the_subscriber_is_disconnected() {
+    let message = |is_in_commit, at_ns| Message {
+        publisher: 1,
+        is_in_commit,
+        invoked_ns: at_ns,
+        answered_ns: Some(at_ns + 1),
+    };
+    for (connected_ns, is_correct) in [(DISCONNECTED_WITHIN_NS, true), (DISCONNECTED_WITHIN_NS + 100, false)]
+    {
+        let found = pubsub::check(&PubSub {
+            messages: vec![message(true, 20), message(false, 30)],
+            subscribers: vec![Subscriber { subscribed_ns: 10, connected_ns, received: vec![1] }],
+            logs: Vec::new(),
+        });
+        assert_eq!(found.violations.is_empty(), is_correct, "{connected_ns}");
+    }
+}
+
+#[test]
 fn the_messages_and_times_of_scripts_follow_their_commits_even_without_a_reply() {
     let unanswered = |publisher| Message { publisher, is_in_commit: true, invoked_ns: 20, answered_ns: None };
     for (what, received, times, is_correct) in [
