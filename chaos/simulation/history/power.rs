@@ -93,6 +93,10 @@ impl FileSystem for TriggeringDisk {
         self.disk.create(path)
     }
 
+    fn create_temporary(&self, directory: &Path) -> io::Result<Arc<dyn File>> {
+        self.disk.create_temporary(directory)
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.before(Trigger::Remove, path);
         self.disk.remove(path)

@@ -44,6 +44,10 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
     /// Creates a file for reading and writing; an error if it exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
+    /// Creates a file without a name on the file system of a directory. Its space is free again once it is closed, or the process ends.
+    fn create_temporary(&self, _directory: &Path) -> io::Result<Arc<dyn File>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>>;
     /// Renames a file. Another file with the new name is replaced.

@@ -33,6 +33,10 @@ impl FileSystem for OsFileSystem {
         Ok(Arc::new(OsFile(file)))
     }
 
+    fn create_temporary(&self, directory: &Path) -> io::Result<Arc<dyn File>> {
+        Ok(Arc::new(OsFile(with_descriptor(|| tempfile::tempfile_in(directory))?)))
+    }
+
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let file = with_descriptor(|| fs::File::options().read(true).write(true).open(path))?;
         Ok(Arc::new(OsFile(file)))

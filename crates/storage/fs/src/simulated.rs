@@ -182,6 +182,11 @@ impl FileSystem for SimulatedFileSystem {
         Ok(Arc::new(SimulatedFile::new(Arc::clone(&self.disk), inode)))
     }
 
+    fn create_temporary(&self, directory: &Path) -> io::Result<Arc<dyn File>> {
+        let inode = self.disk.lock().create_temporary(directory)?;
+        Ok(Arc::new(SimulatedFile::new(Arc::clone(&self.disk), inode)))
+    }
+
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let inode = self.disk.lock().open(path)?;
         Ok(Arc::new(SimulatedFile::new(Arc::clone(&self.disk), inode)))

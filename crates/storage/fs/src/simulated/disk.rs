@@ -58,6 +58,8 @@ pub(super) struct Disk {
     names: BTreeMap<PathBuf, InodeId>,
     synced_names: BTreeMap<PathBuf, InodeId>,
     unsynced_names: Vec<NameChange>,
+    /// The open files that never had a name.
+    temporary: BTreeSet<InodeId>,
     next_inode: InodeId,
     pub(super) operations: u64,
     pub(super) power: Power,
@@ -122,8 +124,11 @@ fn put(bytes: &mut Vec<u8>, offset: usize, written: &[u8]) {
 }
 
 impl Disk {
-    /// The same disk with the power on and without the injected faults.
-    pub(super) fn with_power(self) -> Self {
+    /// The same disk for a new process: with the power on, and without the injected faults and the temporary files.
+    pub(super) fn with_power(mut self) -> Self {
+        for inode in std::mem::take(&mut self.temporary) {
+            self.inodes.remove(&inode);
+        }
         Self { power: Power::On, faults: Faults::default(), ..self }
     }
 
@@ -176,11 +181,32 @@ impl Disk {
     pub(super) fn create(&mut self, path: &Path) -> io::Result<InodeId> {
         self.begin_atomic_operation()?;
         self.check_new_name(path)?;
+        let inode = self.new_inode();
+        self.change_name(NameChange::Set { path: path.to_path_buf(), inode });
+        Ok(inode)
+    }
+
+    pub(super) fn create_temporary(&mut self, directory: &Path) -> io::Result<InodeId> {
+        self.begin_atomic_operation()?;
+        if !self.directories.contains(directory) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let inode = self.new_inode();
+        self.temporary.insert(inode);
+        Ok(inode)
+    }
+
+    fn new_inode(&mut self) -> InodeId {
         let inode = self.next_inode;
         self.next_inode += 1;
         self.inodes.insert(inode, Inode::default());
-        self.change_name(NameChange::Set { path: path.to_path_buf(), inode });
-        Ok(inode)
+        inode
+    }
+
+    pub(super) fn close(&mut self, inode: InodeId) {
+        if self.temporary.remove(&inode) {
+            self.inodes.remove(&inode);
+        }
     }
 
     pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
@@ -253,7 +279,7 @@ impl Disk {
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
-        BTreeSet::from_iter(self.names.values())
+        BTreeSet::from_iter(self.names.values().chain(&self.temporary))
             .into_iter()
             .map(|id| self.inodes[id].current.len() as u64)
             .sum()

@@ -21,6 +21,12 @@ impl SimulatedFile {
     }
 }
 
+impl Drop for SimulatedFile {
+    fn drop(&mut self) {
+        self.disk.lock().close(self.inode);
+    }
+}
+
 impl File for SimulatedFile {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.disk.lock().write(self.inode, offset, bytes)
