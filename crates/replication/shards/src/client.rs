@@ -1,6 +1,7 @@
 //! The router half: one client per shard, created on first use.
 
 pub(crate) mod backlog;
+pub(crate) mod cancellation;
 pub(crate) mod encoded;
 pub(crate) mod intake;
 pub(crate) mod leader_tracker;
@@ -97,7 +98,8 @@ impl ShardClients {
 
     /// Submits commands to a shard. Each is applied exactly once, in this order, and after everything that was
     /// submitted to the shard before, except for commands that wait for a reserved key or a long trim. The call itself queues the
-    /// commands. The future only awaits their outcomes, one per command, and dropping it does not cancel the commands.
+    /// commands. The future only awaits their outcomes, one per command, and dropping it does not cancel the commands; a
+    /// [`crate::Cancellation`] does.
     /// The commands are not atomic: others may be applied between them.
     pub fn submit(&self, shard: ShardId, commands: impl Into<EncodedCommands>) -> SubmitFuture {
         self.submit_from(&Origin::default(), shard, commands.into())

@@ -24,6 +24,11 @@ pub trait LeaderEndpoint: Send + Sync + 'static {
     /// the answer, not the proposal.
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer>;
 
+    /// Whether a request would leave at once. Otherwise it waits for a connection.
+    fn is_connected(&self) -> bool {
+        true
+    }
+
     /// Answers the queries in order, behind one read barrier. `vote` is that of the caller's replica, taken after the
     /// queries began. `arrived` is incremented for each chunk of a long answer.
     fn query(
@@ -90,6 +95,14 @@ impl Refusal {
             | Self::Unreachable => false,
         }
     }
+}
+
+/// Why a leader that works is slow to answer. [`Query::IsBusy`] has this number as its outcome, or 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Busy {
+    WithScripts = 1,
+    /// Only reads wait for other reads. Routers of 0.6.0 take this for 0.
+    WithReads = 2,
 }
 
 /// What a blocked reader waits for in one shard. The first attempt to read has replaced `$` by an id.

@@ -10,6 +10,7 @@ pub(crate) mod local_read;
 mod points;
 pub(crate) mod queries;
 pub(crate) mod read_index;
+pub(crate) mod read_threads;
 mod readings;
 
 use std::collections::BTreeMap;
@@ -41,9 +42,11 @@ use tokio::time::Instant;
 use self::local_read::LocalRead;
 use self::points::Points;
 use self::read_index::ReadIndex;
+use self::read_threads::ReadThreads;
 use super::counters::Counters;
 use super::endpoint::{
-    LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitEvent, WaitGuard,
+    Busy, LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitEvent,
+    WaitGuard,
 };
 use crate::blocking::leader_waiters::LeaderWaiters;
 use crate::leader::confirmation::read_barrier;
@@ -67,6 +70,7 @@ pub struct ShardHost {
     pub scripts: Arc<Runner>,
     pub messages: Arc<LoggedMessages>,
     points: Arc<Points>,
+    read_threads: Arc<ReadThreads>,
 }
 
 impl ShardHost {
@@ -78,6 +82,7 @@ impl ShardHost {
             scripts: Arc::new(Runner::new(script_clocks(), on_refusal)),
             messages: Arc::default(),
             points: Arc::default(),
+            read_threads: Arc::new(ReadThreads::new(cores())),
             node: OnceLock::new(),
             links: OnceLock::new(),
             waiters_by_shard: RwLock::default(),
@@ -147,6 +152,7 @@ impl ShardHost {
     fn answer_as_leader(&self, shard: ShardId, query: Query) -> BoxFuture<'static, QueryAnswer> {
         let replica = self.led_replica(shard);
         let messages = Arc::clone(&self.messages);
+        let threads = Arc::clone(&self.read_threads);
         Box::pin(async move {
             let replica = replica?;
             Ok(vec![match query {
@@ -154,9 +160,11 @@ impl ShardHost {
                     messages.wait(&replica, &numbers).await.ok_or(Refusal::NotLeader { leader: None })?,
                 ),
                 Query::KillScript => Outcome::Integer(replica.kill_script().into()),
-                _ => {
-                    Outcome::Integer((replica.is_busy_with_scripts() || messages.is_working(&replica)).into())
+                _ if replica.is_busy_with_scripts() || messages.is_working(&replica) => {
+                    Outcome::Integer(Busy::WithScripts as i64)
                 }
+                _ if threads.is_busy() => Outcome::Integer(Busy::WithReads as i64),
+                _ => Outcome::Integer(0),
             }])
         })
     }
@@ -298,6 +306,7 @@ impl LeaderEndpoint for ShardHost {
             return self.answer_as_leader(shard, query.clone());
         }
         let counters = Arc::clone(&self.counters);
+        let threads = Arc::clone(&self.read_threads);
         let links = self.links.get().and_then(Weak::upgrade);
         let lacks_memory = self.lacks_memory_for(&queries);
         let node = if matches!(*queries, [Query::Followers { .. }]) { self.node().ok() } else { None };
@@ -325,7 +334,7 @@ impl LeaderEndpoint for ShardHost {
             if lacks_memory {
                 return Ok(vec![Outcome::Rejected(Rejection::OutOfMemory)]);
             }
-            answer(&replica, &queries, replica.stamp(), Effort::Any, &counters).await
+            answer(&replica, &queries, replica.stamp(), Effort::Any(&threads), &counters).await
         })
     }
 
@@ -357,6 +366,11 @@ impl LeaderEndpoint for ShardHost {
         let leader = self.node.get().and_then(Weak::upgrade).and_then(|node| node.leader_of(shard));
         Box::pin(std::future::ready(leader))
     }
+}
+
+/// A simulation must not depend on its machine.
+fn cores() -> usize {
+    if is_offloading_disabled() { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) }
 }
 
 impl EffectSink for ShardHost {

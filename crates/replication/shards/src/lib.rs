@@ -27,6 +27,7 @@ mod wiring;
 pub use blocking::local_waiters::{LocalWaiter, LocalWaiters};
 pub use blocking::waits::{Wait, Wake};
 pub use client::ShardClients;
+pub use client::cancellation::Cancellation;
 pub use client::encoded::EncodedCommands;
 pub use client::leader_tracker::ShardDirectory;
 pub use client::origin::Origin;

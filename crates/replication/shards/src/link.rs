@@ -107,6 +107,10 @@ impl LeaderEndpoint for PeerLink {
         Box::pin(async move { answer.await.unwrap_or(Err(Refusal::LinkBroken)) })
     }
 
+    fn is_connected(&self) -> bool {
+        self.exchange.is_connected()
+    }
+
     fn query(
         &self,
         shard: ShardId,
@@ -189,6 +193,7 @@ impl LinkTask {
             }
             match tokio::time::timeout(CONNECT_TIMEOUT, self.connect()).await {
                 Ok(Ok(answers)) => {
+                    self.exchange.note_connected();
                     self.counters.link_connects.increase();
                     self.backoff = BACKOFF_MIN;
                     let reason = self.read(answers).await;

@@ -15,8 +15,9 @@ use self::CommandSpread::{Everywhere, Owner, Shard};
 use self::Fence::{Exempt, Planned};
 use self::Slicing::{Removal, Whole};
 use super::{
-    ClaimReply, Command, InboxMessage, LockAction, MoveKind, MultiKeyWrite, OutboxCommand, QueueCommand,
-    Slice, Step, Transaction, XAutoClaim, XReadGroup,
+    Acknowledgement, ClaimReply, Command, InboxMessage, ListWrite, LockAction, MoveKind, MultiKeyWrite,
+    OutboxCommand, QueueCommand, ReadProgress, SetWrite, Slice, SortedSetWrite, Step, Transaction,
+    ValueWrite, XAutoClaim, XReadGroup,
 };
 use crate::query::ReplySize;
 use crate::request_keys::Reach::{Database, Named, Steps};
@@ -207,6 +208,35 @@ impl Command {
         }
         // Each call of a script is checked by itself.
         !matches!(self, Self::Script(_) | Self::Refused(..) | Self::Standby(_)) && self.fence() != Exempt
+    }
+
+    /// Whether it takes elements or entries that no other client gets afterwards: a pop, or a read with NOACK. Of a read in slices, only
+    /// the first counts.
+    #[inline]
+    pub fn consumes(&self) -> bool {
+        match self {
+            Self::Value(it) => matches!(
+                it.write,
+                ValueWrite::List(ListWrite::Pop(..))
+                    | ValueWrite::Set(SetWrite::Pop(..))
+                    | ValueWrite::SortedSet(SortedSetWrite::PopMin(..) | SortedSetWrite::PopMax(..))
+            ),
+            Self::MultiKey(it) => matches!(**it, MultiKeyWrite::Pop(_) | MultiKeyWrite::MoveItem { .. }),
+            Self::XReadGroup(it) => it.acknowledgement == Acknowledgement::Implicit,
+            Self::Slice(it) => {
+                matches!(&**it, Slice::Read { read, progress: ReadProgress::START } if read.acknowledgement == Acknowledgement::Implicit)
+            }
+            Self::Transaction(it) => it.commands().any(Self::consumes),
+            Self::Outbox(it) if let OutboxCommand::Post { own, others, .. } = &**it => {
+                let consumes = |part: &Transaction| part.commands().any(Self::consumes);
+                consumes(own)
+                    || others
+                        .iter()
+                        .flat_map(|(_, part)| Transaction::unpack(part))
+                        .any(|part| consumes(&part))
+            }
+            _ => false,
+        }
     }
 
     /// The id of the import whose transaction or move this is. See [`QueueCommand::ImportWrite`].

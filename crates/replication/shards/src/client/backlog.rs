@@ -87,7 +87,9 @@ impl Backlog {
     pub(super) fn take_part(&mut self) -> Vec<Submission<Reply>> {
         loop {
             let taken = self.intake.take_part();
-            if self.parked.is_empty() && !taken.iter().any(|one| one.caller.origin.has_failed()) {
+            let is_skipped =
+                |one: &Submission<Reply>| one.caller.origin.has_failed() || one.caller.is_cancelled();
+            if self.parked.is_empty() && !taken.iter().any(is_skipped) {
                 return taken;
             }
             if taken.is_empty() {
@@ -192,6 +194,7 @@ impl Backlog {
                 self.parked.push((None, vec![submission]));
             }
             _ if origin.has_failed() => submission.caller.refuse(submission.count, Rejection::Skipped),
+            _ if submission.caller.is_cancelled() => submission.caller.withdraw(submission.count),
             (_, Some((_, parked))) => parked.push(submission),
             (Some(Blocker::Move(message_id)), None) => {
                 if self.parked.iter().all(|(watched, _)| *watched != Some(message_id)) {

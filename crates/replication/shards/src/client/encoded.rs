@@ -25,6 +25,8 @@ const WITH_SOURCES_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
 pub(super) struct Piece {
     pub(super) bytes: Vec<u8>,
     pub(super) count: u32,
+    /// Whether the first command consumes. Otherwise none does, so a piece is withdrawn as a whole.
+    pub(super) consumes: bool,
 }
 
 #[derive(Debug, Default)]
@@ -55,10 +57,13 @@ impl EncodedCommands {
     /// # Errors
     /// The command is too large for any part, and is left out.
     pub fn try_push(&mut self, command: &Command) -> Result<(), Unavailable> {
-        if self.open.count as usize == BATCH_COMMANDS_MAX {
+        let consumes = command.consumes();
+        if self.open.count as usize == BATCH_COMMANDS_MAX
+            || consumes && self.open.count > 0 && !self.open.consumes
+        {
             self.full.push(std::mem::take(&mut self.open));
         }
-        let Piece { bytes, count } = &mut self.open;
+        let Piece { bytes, count, .. } = &mut self.open;
         let start = bytes.len();
         if start == 0 {
             bytes.reserve(INITIAL_CAPACITY);
@@ -76,10 +81,11 @@ impl EncodedCommands {
             return Err(Unavailable::CommandTooLarge);
         }
         if *count > 0 && bytes.len() > BATCH_BYTES_TARGET {
-            let next = Piece { bytes: bytes.split_off(start), count: 0 };
+            let next = Piece { bytes: bytes.split_off(start), count: 0, consumes: false };
             self.full.push(std::mem::replace(&mut self.open, next));
         }
         self.open.count += 1;
+        self.open.consumes |= consumes;
         if command.may_publish() {
             self.may_publish = true;
             self.has_scripts |= command.has_script();
@@ -175,7 +181,7 @@ mod tests {
     fn counts(commands: Vec<Command>) -> Result<Vec<usize>, Unavailable> {
         let mut expected = commands.clone().into_iter();
         let mut counts = Vec::new();
-        for Piece { bytes, count } in EncodedCommands::from(commands).into_pieces()? {
+        for Piece { bytes, count, .. } in EncodedCommands::from(commands).into_pieces()? {
             let bytes = bytes.into();
             let mut reader = Reader::new(&bytes);
             assert!((0..count).all(|_| codec::decode_command(&mut reader).ok() == expected.next()));

@@ -10,6 +10,7 @@ use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::cancellation::Cancellation;
 use super::encoded::{EncodedCommands, Piece};
 use super::origin::Origin;
 use super::submitted::{ClientOptions, Reply, SubmitFuture};
@@ -77,8 +78,9 @@ impl Intake {
         };
         let since = Instant::now();
         let mut queue = self.queue.lock();
-        let mut replies = pieces.map(|Piece { bytes: commands, count }| {
-            let (caller, replied) = Reply::new(origin, has_scripts);
+        let mut replies = pieces.map(|Piece { bytes: commands, count, consumes }| {
+            let cancellation = if consumes { Cancellation::current() } else { None };
+            let (caller, replied) = Reply::new(origin, has_scripts, cancellation);
             self.counters.commands.add(u64::from(count));
             self.counters.queued_commands.add(u64::from(count));
             self.counters.queued_bytes.add(commands.len() as u64);

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::submitted::Unavailable;
 use crate::counters::Counters;
-use crate::endpoint::LeaderEndpoint;
+use crate::endpoint::{Busy, LeaderEndpoint};
 
 /// If a leader has not answered for this long, the other replicas are asked about it.
 pub(crate) const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -117,14 +117,15 @@ impl LeaderTracker {
         });
     }
 
-    /// Resolves once the leader says that it is working on a script.
-    pub(crate) async fn leader_is_busy(self: Arc<Self>) {
+    /// Resolves once the leader says that it is busy for one of these reasons.
+    pub(crate) async fn leader_is_busy(self: Arc<Self>, reasons: &'static [Busy]) {
         loop {
             sleep(BUSY_CHECK_INTERVAL).await;
             let leader = self.presumed_leader.borrow().or_else(|| (self.directory.leader)(self.shard));
             let Some(endpoint) = leader.and_then(|leader| self.endpoint(leader)) else { continue };
             let answer = endpoint.query(self.shard, [Query::IsBusy].into(), None, Arc::default());
-            if timeout(BUSY_ANSWER_TIMEOUT, answer).await == Ok(Ok(vec![Outcome::Integer(1)])) {
+            let Ok(Ok(outcomes)) = timeout(BUSY_ANSWER_TIMEOUT, answer).await else { continue };
+            if reasons.iter().any(|reason| outcomes == [Outcome::Integer(*reason as i64)]) {
                 return;
             }
         }

@@ -15,6 +15,9 @@ pub struct Origin(Arc<State>);
 struct State {
     has_failed: AtomicBool,
     turn: AtomicU64,
+    submissions: AtomicU64,
+    /// The number of the first submission that was withdrawn, or 0.
+    withdrawn: AtomicU64,
 }
 
 impl Origin {
@@ -24,6 +27,21 @@ impl Origin {
 
     pub fn fail(&self) {
         self.0.has_failed.store(true, Ordering::Release);
+    }
+
+    /// Numbers a submission, from 1.
+    pub(super) fn next_number(&self) -> u64 {
+        self.0.submissions.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Skips the submissions behind this one. Unlike a failure, that spares earlier ones which have to be sent again.
+    pub(super) fn note_withdrawn(&self, number: u64) {
+        let earliest = |known| (known == 0 || number < known).then_some(number);
+        let _ = self.0.withdrawn.fetch_update(Ordering::AcqRel, Ordering::Acquire, earliest);
+    }
+
+    pub(super) fn is_behind_withdrawn(&self, number: u64) -> bool {
+        (1..number).contains(&self.0.withdrawn.load(Ordering::Acquire))
     }
 
     /// When scripts wait for a leader, the lowest turn goes first. An origin that has never sent a script has 0.

@@ -1,7 +1,7 @@
 //! Queries find the leader by themselves, each in the task of its caller.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rivermark_commands::command::MessageId;
 use rivermark_commands::{Outcome, Query};
@@ -12,7 +12,7 @@ use super::leader_tracker::{LEADER_SILENCE_TIMEOUT, LeaderSearch, LeaderTracker}
 use super::polling::poll;
 use super::submitted::{ClientOptions, Unavailable};
 use crate::counters::Counters;
-use crate::endpoint::Refusal;
+use crate::endpoint::{Busy, Refusal};
 use crate::leader::queries::refusal_of_outdated;
 
 /// Retries until a leader answers. A query changes nothing, so every failure may be retried.
@@ -23,14 +23,21 @@ pub(super) async fn query(
     counters: Arc<Counters>,
 ) -> Result<Vec<Outcome>, Unavailable> {
     let arrived = Arc::default();
-    let in_flight = query_leader(&tracker, &queries, &counters, &arrived);
+    let was_overloaded = AtomicBool::new(false);
+    let in_flight = query_leader(&tracker, &queries, &counters, &arrived, &was_overloaded);
     tokio::pin!(in_flight);
     loop {
         let before = arrived.load(Ordering::Relaxed);
-        // A read waits while the writes of a long script are applied.
+        // A read waits while the writes of a long script are applied, and for its turn among the large reads. But if the leader refuses
+        // it, its own attempts may be what keeps the leader busy.
         let leader_is_busy = async {
             sleep(LEADER_SILENCE_TIMEOUT).await;
-            Box::pin(Arc::clone(&tracker).leader_is_busy()).await;
+            let reasons: &[Busy] = if was_overloaded.load(Ordering::Relaxed) {
+                &[Busy::WithScripts]
+            } else {
+                &[Busy::WithScripts, Busy::WithReads]
+            };
+            Box::pin(Arc::clone(&tracker).leader_is_busy(reasons)).await;
         };
         tokio::select! {
             biased;
@@ -69,6 +76,7 @@ async fn query_leader(
     queries: &Arc<[Query]>,
     counters: &Counters,
     arrived: &Arc<AtomicU64>,
+    was_overloaded: &AtomicBool,
 ) -> Result<Vec<Outcome>, Unavailable> {
     let mut presumed_leader = tracker.subscribe();
     let mut search = LeaderSearch::new(tracker);
@@ -105,7 +113,10 @@ async fn query_leader(
             }
             Some(Err(Refusal::NotLeader { leader })) => search.refused(tracker, leader),
             Some(Err(Refusal::Malformed)) => return Err(Unavailable::NotUnderstood(tracker.shard())),
-            Some(Err(Refusal::Overloaded | Refusal::OutcomeUnknown)) => search.busy(),
+            Some(Err(Refusal::Overloaded | Refusal::OutcomeUnknown)) => {
+                was_overloaded.store(true, Ordering::Relaxed);
+                search.busy()
+            }
             Some(Err(Refusal::ShuttingDown | Refusal::Unreachable | Refusal::LinkBroken)) => {
                 search.unreachable(tracker)
             }

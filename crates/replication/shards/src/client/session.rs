@@ -24,7 +24,7 @@ use super::session_ids::SessionIds;
 use super::submitted::{ClientOptions, Reply, Unavailable};
 use super::window::{Attempt, Step, Window};
 use crate::counters::Counters;
-use crate::endpoint::{ProposeAnswer, Refusal};
+use crate::endpoint::{Busy, ProposeAnswer, Refusal};
 
 const REFRESH: Duration = Duration::from_millis(SESSION_REFRESH_MS);
 
@@ -196,16 +196,17 @@ impl Task {
         if self.window.resume() {
             self.backlog.resume(Vec::new());
         }
-        let outstanding_max = match self.pace {
-            Pace::Streaming => BATCHES_IN_FLIGHT_MAX,
-            Pace::Probing => 1,
-            Pace::Pausing(until) if Instant::now() < until => return,
-            Pace::Pausing(_) => {
-                self.pace = Pace::Probing;
-                1
+        if let Pace::Pausing(until) = self.pace {
+            if Instant::now() < until {
+                return;
             }
-        };
+            self.pace = Pace::Probing;
+        }
         loop {
+            if !self.guard_consuming_commands() {
+                return;
+            }
+            let outstanding_max = if self.pace == Pace::Streaming { BATCHES_IN_FLIGHT_MAX } else { 1 };
             if let Some((attempt, part, again)) = self.window.send_next(outstanding_max) {
                 self.send_part(attempt, &part, again);
             } else if self.window.outstanding() < outstanding_max
@@ -221,6 +222,27 @@ impl Task {
                 return;
             }
         }
+    }
+
+    /// Withdraws the cancelled commands that no leader can have received. Those that may still be cancelled go only to a node that is
+    /// known to lead, because the session cannot take back what waits for a connection. Returns false if the next part must wait.
+    fn guard_consuming_commands(&mut self) -> bool {
+        if let Some(submissions) = self.window.restart_for(Reply::is_cancelled, || self.ids.next()) {
+            self.counters.sessions.increase();
+            self.in_flight.clear();
+            self.backlog.resume(submissions);
+        }
+        if !self.window.is_next_unreceived(Reply::may_be_cancelled) {
+            return true;
+        }
+        if !self.tracker.endpoint(self.search.target()).is_some_and(|endpoint| endpoint.is_connected()) {
+            self.pace = Pace::Probing;
+        }
+        if self.pace == Pace::Probing && self.window.outstanding() == 0 {
+            self.window.push_probe();
+        }
+        // It can be withdrawn once the parts before it are answered.
+        !self.window.is_next_unreceived(Reply::is_cancelled)
     }
 
     fn send_part(&mut self, attempt: Attempt, part: &rivermark_commands::batch::Part, again: bool) {
@@ -349,7 +371,9 @@ impl Task {
             && self.leader_lookup.is_none()
         {
             self.leader_lookup = Some(self.tracker.suspect(self.search.target()));
-            self.busy_check.get_or_insert_with(|| Arc::clone(&self.tracker).leader_is_busy().boxed());
+            self.busy_check.get_or_insert_with(|| {
+                Arc::clone(&self.tracker).leader_is_busy(&[Busy::WithScripts]).boxed()
+            });
         }
         if self.window.is_empty() {
             self.busy_check = None;

@@ -10,6 +10,7 @@ use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::ShardId;
 use tokio::sync::oneshot;
 
+use super::cancellation::Cancellation;
 use super::origin::Origin;
 
 /// Why a command or query was not served in time.
@@ -93,19 +94,54 @@ type Answered = (Vec<Outcome>, Vec<Command>);
 pub(super) struct Reply {
     sender: oneshot::Sender<Result<Answered, Unavailable>>,
     pub(super) origin: Origin,
+    /// Its place among the submissions of its origin.
+    number: u64,
     has_scripts: bool,
+    /// Set if the commands consume something for a client.
+    cancellation: Option<Cancellation>,
     /// The outcomes of the first commands, if the shard has deferred the others.
     pub(super) applied: Vec<Outcome>,
     pub(super) refused: Vec<Command>,
 }
 
 impl Reply {
-    pub(super) fn new(origin: &Origin, has_scripts: bool) -> (Self, ReplyReceiver) {
+    pub(super) fn new(
+        origin: &Origin,
+        has_scripts: bool,
+        cancellation: Option<Cancellation>,
+    ) -> (Self, ReplyReceiver) {
         let (sender, replied) = oneshot::channel();
         (
-            Self { sender, origin: origin.clone(), has_scripts, applied: Vec::new(), refused: Vec::new() },
+            Self {
+                sender,
+                origin: origin.clone(),
+                number: origin.next_number(),
+                has_scripts,
+                cancellation,
+                applied: Vec::new(),
+                refused: Vec::new(),
+            },
             replied,
         )
+    }
+
+    pub(super) fn may_be_cancelled(&self) -> bool {
+        self.cancellation.is_some()
+    }
+
+    /// Whether it is cancelled, or follows a submission that was withdrawn.
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.cancellation.as_ref().is_some_and(Cancellation::is_cancelled)
+            || self.origin.is_behind_withdrawn(self.number)
+    }
+
+    /// Skips the `count` remaining commands of a cancelled submission.
+    pub(super) fn withdraw(self, count: u32) {
+        if let Some(cancellation) = &self.cancellation {
+            cancellation.note_withdrawn();
+        }
+        self.origin.note_withdrawn(self.number);
+        self.succeed(vec![Outcome::Rejected(Rejection::Skipped); count as usize]);
     }
 
     /// The shard has applied some of the commands, or all.

@@ -150,6 +150,43 @@ impl<R> Window<R> {
         self.parts.drain(..).flat_map(Pending::into_submissions).collect()
     }
 
+    /// Whether the next part to send has such a caller, and no leader can have received it.
+    pub(super) fn is_next_unreceived(&self, is_wanted: impl Fn(&R) -> bool) -> bool {
+        let next = self.parts.iter().find(|part| part.attempt.is_none());
+        next.is_some_and(|part| !part.in_doubt && part.has_caller(&is_wanted))
+    }
+
+    /// Takes all parts out and begins a new session, if one has such a caller and none can be applied. That is so if no leader can have
+    /// received the first command, because the machine applies nothing behind a gap.
+    pub(super) fn restart_for(
+        &mut self,
+        is_wanted: impl Fn(&R) -> bool,
+        new_session: impl FnOnce() -> SessionId,
+    ) -> Option<Vec<Submission<R>>> {
+        let first = self.parts.iter().find(|part| part.count > 0)?;
+        if first.may_be_applied() || !self.parts.iter().any(|part| part.has_caller(&is_wanted)) {
+            return None;
+        }
+        let submissions = self.parts.drain(..).flat_map(Pending::into_submissions).collect();
+        self.renumber(new_session());
+        Some(submissions)
+    }
+
+    /// Puts a part without commands before all others, to find out whether a node leads without giving it any command.
+    pub(super) fn push_probe(&mut self) {
+        let Some(first) = self.parts.front() else { return };
+        self.parts.push_front(Pending {
+            first_sequence: first.first_sequence,
+            count: 0,
+            commands: Bytes::new(),
+            callers: Vec::new(),
+            since: first.since,
+            attempt: None,
+            in_doubt: false,
+            sent_before: false,
+        });
+    }
+
     /// The number of parts in flight.
     pub(super) fn outstanding(&self) -> usize {
         self.parts.iter().filter(|part| part.attempt.is_some()).count()
@@ -384,6 +421,10 @@ impl<R> Pending<R> {
             let own = commands.split_to(usize::try_from(bytes).expect("they are in memory"));
             Submission { commands: own.to_vec(), count, caller: reply, since }
         })
+    }
+
+    fn has_caller(&self, is_wanted: impl Fn(&R) -> bool) -> bool {
+        self.callers.iter().any(|caller| is_wanted(&caller.reply))
     }
 
     fn may_be_applied(&self) -> bool {

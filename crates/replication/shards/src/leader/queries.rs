@@ -1,6 +1,8 @@
 //! Answers queries from a replica's machine without blocking other work: heavy ones, and those that need the disk, run on
 //! another thread, on a clone.
 
+use std::sync::Arc;
+
 use rivermark_commands::command::{Fence, FirstEntry, MoveWatermarks};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Blobs, CachedOnly, Outcome, Query, Rejection, Tally, Tiered};
@@ -10,23 +12,16 @@ use rivermark_stream::Machine;
 use rivermark_stream::damage;
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use rivermark_types::{EntryId, Stamp};
-use tokio::sync::Semaphore;
 use tokio::task::consume_budget;
 
+use super::read_threads::{ReadKind, ReadPermit, ReadThreads};
 use crate::counters::Counters;
 use crate::endpoint::{QueryAnswer, Refusal};
 
-/// Heavy reads run one at a time, to leave CPU for everything else.
-static HEAVY_READS: Semaphore = Semaphore::const_new(1);
-/// Scans by XRANGEBYSCORE take turns among themselves, because each may read a whole stream for a few entries.
-static SCORE_SCANS: Semaphore = Semaphore::const_new(1);
-/// Light reads that wait for the disk. Each takes a thread.
-static COLD_READS: Semaphore = Semaphore::const_new(32);
-
 /// Which queries a replica answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effort {
-    Any,
+#[derive(Clone, Copy)]
+pub(crate) enum Effort<'a> {
+    Any(&'a Arc<ReadThreads>),
     /// Heavy queries, and those that need the disk, are refused.
     Light,
 }
@@ -37,7 +32,7 @@ pub(crate) async fn answer(
     replica: &Replica,
     queries: &[Query],
     stamp: Stamp,
-    effort: Effort,
+    effort: Effort<'_>,
     counters: &Counters,
 ) -> QueryAnswer {
     let (planned, asked) = split_slot_epoch(queries);
@@ -68,7 +63,7 @@ async fn answer_with_watermarks(
     replica: &Replica,
     queries: &[Query],
     stamp: Stamp,
-    effort: Effort,
+    effort: Effort<'_>,
     counters: &Counters,
 ) -> QueryAnswer {
     let Some((Query::MoveWatermarks, queries)) = queries.split_last() else {
@@ -85,7 +80,7 @@ async fn answer_each(
     replica: &Replica,
     queries: &[Query],
     stamp: Stamp,
-    effort: Effort,
+    effort: Effort<'_>,
     counters: &Counters,
 ) -> QueryAnswer {
     let (mut room, mut first) = if let Some(Query::ReadBatch(first)) = queries.last() {
@@ -115,12 +110,15 @@ async fn answer_each(
         let is_light = weight <= LIGHT_ANSWERS_BYTES_MAX;
         let (lookups, outcome) = match is_light.then(|| replica.with_machine(in_memory)).flatten() {
             Some(answered) => answered,
-            None if effort == Effort::Light => return Err(Refusal::Overloaded),
             None => {
-                let heavy =
-                    if matches!(query, Query::XRangeByScore(_)) { &SCORE_SCANS } else { &HEAVY_READS };
-                let _permit = if is_light { &COLD_READS } else { heavy }.acquire().await;
-                Box::pin(answer_on_clone(replica, stamp, query)).await?
+                let Effort::Any(threads) = effort else { return Err(Refusal::Overloaded) };
+                let kind = match query {
+                    _ if is_light => ReadKind::Cold,
+                    Query::XRangeByScore(_) => ReadKind::Scan,
+                    _ => ReadKind::Heavy,
+                };
+                Box::pin(async { answer_on_clone(replica, stamp, query, threads.admit(kind).await).await })
+                    .await?
             }
         };
         counters.count(&lookups);
@@ -146,12 +144,13 @@ async fn answer_on_clone(
     replica: &Replica,
     stamp: Stamp,
     query: &Query,
+    permit: ReadPermit,
 ) -> Result<(Tally, Outcome), Refusal> {
     let (clone, blobs) = replica.with_pinned(|machine: &Machine| machine.clone_for(query));
     let now = clone.time_at(stamp);
     let owned = query.clone();
     let ask = move |clone: &mut Machine, blobs: &dyn Blobs| {
-        clone.try_query(now, &owned, blobs).or_else(|missing| {
+        clone.try_query(now, &owned, &permit.watch(blobs)).or_else(|missing| {
             // That needs no other replica to confirm it.
             let recorded =
                 clone.locate(missing.0, blobs).and_then(|found| damage::recorded_range(clone, &found));

@@ -43,6 +43,7 @@ struct State {
     waker: Option<Waker>,
     /// No connection is tried before this instant.
     down_until: Option<Instant>,
+    is_connected: bool,
     closed: bool,
 }
 
@@ -146,11 +147,20 @@ impl Exchange {
         state.closed || !state.outgoing.is_empty()
     }
 
+    pub(super) fn note_connected(&self) {
+        self.state.lock().is_connected = true;
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.state.lock().is_connected
+    }
+
     /// Ends a connection. All requests that it has taken, or that wait for it, fail.
     pub(super) fn disconnect(&self, down_for: Duration) {
         let pending = {
             let mut state = self.state.lock();
             state.connection += 1;
+            state.is_connected = false;
             state.outgoing.clear();
             state.down_until = Some(Instant::now() + down_for);
             if let Some(waker) = state.waker.take() {
