@@ -150,7 +150,7 @@ def test_the_node_is_paused_and_the_next_one_restarted(
             os.kill(cluster.pids[0], signal.SIGCONT)
         # Node 0 has resumed, so the quorum survives the restart.
         cluster.client(0).exists(key)
-        # Without orders the workers are blocked, and a node that shuts down tells them UNBLOCKED.
+        # Without orders the workers are blocked, and a node that shuts down closes their connections.
         for app in apps:
             app.producer.process.send_signal(signal.SIGSTOP)
         os.kill(cluster.pids[1], signal.SIGTERM)

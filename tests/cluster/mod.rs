@@ -11,6 +11,7 @@ mod fast_paths;
 mod findings;
 mod full_disk;
 mod goals;
+mod gone_clients;
 mod healing;
 mod health;
 mod history;

@@ -1,6 +1,8 @@
 //! Overload: clients wait, are refused or are disconnected, and memory stays bounded.
 
 mod budget;
+mod long_pipelines;
+mod slow_readers;
 
 use std::io::{ErrorKind, Read};
 use std::time::{Duration, Instant};

@@ -1,11 +1,13 @@
 //! SHUTDOWN stops a node as SIGTERM does: clients of the other nodes see no error.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rivermark_tests::{Cluster, Connection};
-
+use rivermark_tests::keys::run;
 use rivermark_tests::load::{Load, verify};
+use rivermark_tests::{Cluster, Connection, Reply};
+use rustix::process::Signal;
 
 #[test]
 fn shutdown_causes_no_errors_on_other_nodes() {
@@ -30,4 +32,47 @@ fn shutdown_causes_no_errors_on_other_nodes() {
     }
     cluster.restart(1);
     cluster.wait_until_caught_up(1);
+}
+
+#[test]
+fn a_stopping_node_closes_blocked_connections_without_a_reply() {
+    let cluster = Cluster::start(3, 1);
+    run(&mut cluster.connect(0), "XGROUP CREATE s g 0 MKSTREAM");
+    let reads =
+        ["BLMOVE a b LEFT RIGHT 0", "XREAD BLOCK 0 STREAMS s $", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"];
+    let workers = reads.map(|read| {
+        let mut worker = cluster.connect(1);
+        worker.send(format!("{read}\r\nSET behind 1\r\n").as_bytes()).expect("sent");
+        worker
+    });
+    cluster.wait_until("all are blocked", |it| it.metric(1, "rivermark_connections_blocked") == 3.0);
+    cluster.signal(1, Signal::TERM);
+    for mut worker in workers {
+        assert_eq!(worker.reply().expect_err("no reply").kind(), ErrorKind::UnexpectedEof);
+    }
+    assert_eq!(run(&mut cluster.connect(0), "EXISTS behind"), Reply::Integer(0));
+}
+
+#[test]
+fn a_stopping_node_delivers_the_elements_that_it_has_popped() {
+    let cluster = Cluster::start(3, 1);
+    let producer = &mut cluster.connect(0);
+    let work = |mut worker: Connection| {
+        let replies = std::iter::from_fn(move || worker.command(&["BLPOP", "jobs", "0"]).ok());
+        replies.inspect(|reply| assert!(!reply.is_error(), "{reply:?}")).count() as i64
+    };
+    let workers = [(); 8].map(|()| {
+        let worker = cluster.connect(1);
+        std::thread::spawn(move || work(worker))
+    });
+    let mut pushed = 0;
+    while pushed <= 200 || workers.iter().any(|worker| !worker.is_finished()) {
+        assert!(!run(producer, "RPUSH jobs a b c d").is_error());
+        pushed += 4;
+        if pushed == 200 {
+            cluster.signal(1, Signal::TERM);
+        }
+    }
+    let received: i64 = workers.into_iter().map(|worker| worker.join().expect("no error")).sum();
+    assert_eq!(run(producer, "LLEN jobs"), Reply::Integer(pushed - received));
 }

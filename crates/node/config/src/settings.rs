@@ -191,8 +191,14 @@ settings! {
     /// It counts entries on the disk too. To limit only the memory for entries, set `history-memory`.
     "maxmemory" maxmemory: Live<u64> = Live::new(0), unit(Unit::Bytes);
     /// How many bytes of replies and messages all clients together may leave unread; 0: no limit.
-    /// Above that, large reads wait for their turn, and clients that have stopped reading are disconnected.
+    /// Near that, the replies of slow clients are spooled to disk. Above it, clients that have stopped reading are disconnected.
     "maxmemory-clients" maxmemory_clients: Live<u64> = Live::new(64 << 20), unit(Unit::Bytes);
+    /// How many bytes of requests a client may send ahead while it reads no replies. They wait in a temporary file in `data-dir`.
+    /// A client that sends more is disconnected.
+    "client-spool-limit" client_spool_limit: Live<u64> = Live::new(1 << 30), unit(Unit::Bytes);
+    /// How many bytes the spooled requests and replies of all clients may take on the disk.
+    /// They never take more than half of the space that is left for data. Above either limit, the client with the most is disconnected.
+    "maxdisk-clients" maxdisk_clients: Live<u64> = Live::new(8 << 30), unit(Unit::Bytes);
     /// The CPU time after which a script of this node's clients fails, and writes nothing. The other writes of its shard wait meanwhile.
     /// From 1000 on, it is extended while the script works through existing data.
     "script-timeout-ms" script_timeout_ms: Live<u64> = Live::new(limits::SCRIPT_MS_DEFAULT), min(10), max(5000), unit(Unit::Milliseconds);
@@ -212,7 +218,8 @@ settings! {
     /// The number of idle seconds after which a connection is closed; 0: never.
     "timeout" timeout: Live<u64> = Live::new(0), live_max(i32::MAX as u64), unit(Unit::Seconds);
     /// The time between TCP keepalive probes to clients, in seconds; 0: no probes.
-    "tcp-keepalive" tcp_keepalive: u64 = 300, unit(Unit::Seconds);
+    /// As in Redis, a change applies to new connections.
+    "tcp-keepalive" tcp_keepalive: Live<u64> = Live::new(300), live_max(i32::MAX as u64), unit(Unit::Seconds);
     /// The version of Redis that this node reports, and whose fields its replies have.
     /// "7.2" is for clients that fail on the newer fields of XINFO STREAM, such as go-redis before 9.19. All commands work with
     /// either version.

@@ -9,11 +9,13 @@ pub(crate) mod history_service;
 use std::sync::Arc;
 
 use rivermark_config::Config;
+use rivermark_fs::SharedFileSystem;
 use rivermark_raft::RaftNode;
 use rivermark_server::clients::Clients;
 use rivermark_server::clients::access::Access;
 use rivermark_server::clients::pubsub::PubSub;
 use rivermark_server::clients::sentinel::Sentinel;
+use rivermark_server::clients::spool_space::SpoolSpace;
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::cluster::scripts::KnownScripts;
 use rivermark_server::cluster::shards::Shards;
@@ -62,6 +64,7 @@ impl Node {
         certificates: Option<Arc<Certificates>>,
         memory_meter: Arc<dyn MemoryMeter>,
         default_history_memory: u64,
+        fs: SharedFileSystem,
     ) -> Arc<Self> {
         let config = Arc::new(config);
         let cluster = Arc::new(ClusterHandle::new(raft, config.retry_ms_max));
@@ -78,7 +81,8 @@ impl Node {
             count_slow,
         ));
         let sentinel = Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0));
-        let disk = Arc::new(DiskLimit::new(Arc::clone(&config)));
+        let spools = Arc::new(SpoolSpace::new(fs, config.data_dir.clone()));
+        let disk = Arc::new(DiskLimit::new(Arc::clone(&config), Arc::clone(&spools)));
         let health_monitor = Arc::new(HealthMonitor::new(
             Arc::clone(&config),
             Arc::clone(&cluster),
@@ -122,6 +126,7 @@ impl Node {
             disk: Arc::clone(&disk),
             pubsub: Arc::clone(&pubsub),
             scripts: KnownScripts::new(Arc::clone(&cluster), &shards),
+            spools,
             saves: Arc::new(Saves::new(unix_time().0)),
             sentinel,
             health: Arc::clone(&health_monitor) as _,

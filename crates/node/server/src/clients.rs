@@ -14,6 +14,7 @@ pub mod pubsub;
 mod registry;
 pub(crate) mod reply_budget;
 pub mod sentinel;
+pub mod spool_space;
 mod written;
 
 use std::fmt::Write;
@@ -33,7 +34,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::access::Principal;
-pub use self::io_stats::{BufferUsage, IoStats};
+pub use self::io_stats::{BufferUsage, IoStats, SpoolUsage};
 pub use self::registry::{ClientRegistration, Clients};
 
 #[derive(Debug)]
@@ -238,6 +239,7 @@ impl Client {
         let info = self.info();
         let input = self.io_stats.input();
         let output = self.io_stats.output();
+        let spooled = self.io_stats.spooled();
         let (total_input, total_output) = self.io_stats.totals();
         let (watch, totals) = if self.redis_version.has_newer_fields() {
             let totals =
@@ -265,10 +267,10 @@ impl Client {
             info.subscriptions[Topic::Pattern as usize],
             info.subscriptions[Topic::ShardChannel as usize],
             info.queued,
-            input.bytes,
+            input.bytes as u64 + spooled.requests,
             input.capacity.saturating_sub(input.bytes),
             info.queued_bytes,
-            output.bytes,
+            output.bytes as u64 + spooled.replies,
             self.io_stats.waiting_bytes(),
             self.memory_bytes(),
             self.io_stats.events(),

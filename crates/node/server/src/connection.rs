@@ -13,6 +13,9 @@ pub(crate) mod pipeline;
 mod replan;
 pub(crate) mod run;
 pub(crate) mod shard_outcomes;
+mod slow_client;
+mod spool;
+mod spooling;
 mod stall;
 pub(crate) mod stream;
 pub(crate) mod writes;
@@ -22,7 +25,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
@@ -30,7 +33,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::{Authentication, Frame, Output, ReplyError, RequestDecoder};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_shards::Origin;
+use rivermark_shards::{Cancellation, Origin};
 use rivermark_types::limits::{
     CONNECTION_INPUT_BYTES_MAX, LIGHT_ANSWERS_BYTES_MAX, LIGHT_TRANSACTION_COMMANDS_MAX,
     SENTINEL_ARGUMENTS_MAX,
@@ -46,6 +49,7 @@ use self::order::OrderScope;
 use self::pipeline::{Action, CloseMode, Event, Kind, Pipeline};
 use self::replan::Replanner;
 use self::run::{FinishedRun, PendingReply, Run, Source, Work};
+use self::spooling::{Spools, Transfer};
 use self::stall::Stall;
 use self::stream::ClientStream;
 use crate::clients::connection_state::{ConnectionState, Subscriber};
@@ -118,6 +122,11 @@ pub struct Connection {
     /// The size of the last task's reply, which the next one may have too.
     last_task_bytes: usize,
     stall: Stall,
+    /// Since when the output has not been empty, if the socket has refused some of it.
+    output_waits_since: Option<Instant>,
+    spools: Option<Box<Spools>>,
+    /// Withdraws the pops of a client that has left.
+    cancellation: Cancellation,
     /// A sender that is dropped when the output is empty, which lets the first run fetch its next read batch.
     until_drained: Option<oneshot::Sender<()>>,
     /// How much of its [`YIELD_BUDGET`] the connection has used.
@@ -156,7 +165,7 @@ impl Connection {
             decoder.set_unauthenticated_arguments_max(SENTINEL_ARGUMENTS_MAX);
         }
         Self {
-            share: client.budget.hold(0),
+            share: client.budget.share_for_replies(),
             close_signals: CloseSignals::new(&client, &node.lifetime.stopping),
             node,
             client,
@@ -171,6 +180,9 @@ impl Connection {
             reserved: None,
             last_task_bytes: 0,
             stall: Stall::default(),
+            output_waits_since: None,
+            spools: None,
+            cancellation: Cancellation::default(),
             until_drained: None,
             work: 0,
             run: Run::default(),
@@ -189,17 +201,20 @@ impl Connection {
 
     /// Serves the client until either side ends the connection.
     pub async fn serve(mut self) {
-        while self.serve_until(Self::has_long_transaction).await.is_continue() {
-            let transaction = Box::pin(async move {
+        let cancellation = self.cancellation.clone();
+        while cancellation.scope(self.serve_until(Self::has_long_transaction)).await.is_continue() {
+            let transaction = Box::pin(cancellation.scope(async move {
                 let is_over = |it: &Self| !it.has_long_transaction() && !it.pipeline.has_task();
                 (self.serve_until(is_over).await, self)
-            });
+            }));
             let Some((flow, connection)) = poll_offloaded(transaction).await else { return };
             self = connection;
             if flow.is_break() {
                 break;
             }
         }
+        // A healthy shard still gets what the client has sent last.
+        cancellation.cancel_at(self.last_active + slow_client::LEADER_WAIT);
         // If this node ends the connection, that says nothing about the worker.
         let is_closed_by_client = (self.client.is_gone() || self.state.quit) && !self.client.is_killed();
         if let Some(consumers) = self.state.consumers.take()
@@ -230,7 +245,7 @@ impl Connection {
                 tokio::task::yield_now().await;
             }
             self.pipeline.set_budget_exhausted(self.client.budget.is_exhausted());
-            match self.pipeline.next(self.output.len(), self.is_written()) {
+            match self.pipeline.next(self.unsent_bytes(), self.is_written()) {
                 Action::Decode => self.decode(),
                 Action::Retry => self.retry(),
                 Action::Answer => self.answer(),
@@ -241,12 +256,15 @@ impl Connection {
                     self.write();
                 }
                 Action::Wait => {
-                    if !self.refused_adds.is_empty() && self.held.is_none() && self.input.is_empty() {
+                    if !self.refused_adds.is_empty() && self.held.is_none() && self.unread_bytes() == 0 {
                         self.refused_adds = RefusedAdds::default();
+                    }
+                    if self.spools.is_some() || !self.is_written() {
+                        self.drive_spools();
                     }
                     self.publish_state();
                     self.publish_io_stats();
-                    if self.is_too_slow() {
+                    if self.is_too_slow() || self.pipeline.close_mode() == CloseMode::Now {
                         return ControlFlow::Break(());
                     }
                     self.wait().await;
@@ -260,13 +278,16 @@ impl Connection {
     /// Waits for the next event, and reports it to the pipeline.
     async fn wait(&mut self) {
         let wanted = self.interest();
-        let wake_at =
+        let mut wake_at =
             self.idle_deadline().into_iter().chain(self.slow_deadline()).chain(self.stall.next_probe()).min();
-        let takes_messages = self.pipeline.takes_messages() && self.output.len() < MESSAGE_CHUNK_BYTES;
+        if self.client.is_gone() {
+            wake_at = wake_at.into_iter().chain(self.cancel_if_given_up()).min();
+        }
+        let takes_messages = self.pipeline.takes_messages() && self.unsent_bytes() < MESSAGE_CHUNK_BYTES;
         let takes_lines = self.state.monitor.is_some() && takes_messages;
         let takes_events = self.state.subscriber.is_some() && takes_messages;
         let close_mode = self.pipeline.close_mode();
-        let Self { stream, in_flight, gate, client, close_signals, state, .. } = self;
+        let Self { stream, in_flight, gate, client, close_signals, state, spools, .. } = self;
         tokio::select! {
             biased;
             signal = close_signals.next(client, close_mode) => self.pipeline.observe(Event::End(signal)),
@@ -284,6 +305,7 @@ impl Connection {
             ready = stream.ready(wanted.unwrap_or(Interest::READABLE)), if wanted.is_some() => {
                 self.transfer(ready);
             }
+            transfer = transferred(spools), if spools.is_some() => self.finish_transfer(transfer),
             () = has_messages(&mut state.subscriber), if takes_events => {
                 self.write_events();
                 self.write_messages(MESSAGE_CHUNK_BYTES);
@@ -296,6 +318,23 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Cancels the pops of a client that has closed its side, once it has given up. Returns when to check again.
+    fn cancel_if_given_up(&self) -> Option<Instant> {
+        if self.pipeline.is_idle()
+            || !self.is_written()
+            || self.cancellation.is_cancelled()
+            || mutants::is_on(Mutant::PopForGoneClient)
+        {
+            return None;
+        }
+        let now = Instant::now();
+        if slow_client::has_given_up(now - self.last_active, || self.node.cluster.lacks_leader()) {
+            self.cancellation.cancel_at(now);
+            return None;
+        }
+        Some(now + slow_client::LEADER_WAIT / 4)
     }
 
     fn idle_deadline(&self) -> Option<Instant> {
@@ -313,12 +352,12 @@ impl Connection {
 
     /// Whether the client reads its replies too slowly for `client-output-buffer-limit`.
     fn is_too_slow(&mut self) -> bool {
-        if self.output.is_empty() {
+        let waiting = self.unsent_bytes() as u64;
+        if waiting == 0 {
             self.above_soft_since = None;
             return false;
         }
         let limit = self.node.config.client_output_buffer_limit.get().normal();
-        let waiting = self.output.len() as u64;
         self.above_soft_since =
             limit.is_above_soft(waiting).then(|| self.above_soft_since.unwrap_or_else(Instant::now));
         let is_too_slow = limit.is_exceeded(waiting, self.above_soft_since.map(|since| since.elapsed()));
@@ -382,7 +421,11 @@ impl Connection {
         // A read whose first attempt was sent has begun, so it is neither skipped nor paused.
         let has_begun = self.first_attempt.is_some();
         let skips_writes = !has_begun && (self.origin.has_failed() || self.pipeline.is_behind_failure());
-        if self.refused_adds.forbids_request(&dispatched.next) || is_write && skips_writes {
+        let is_behind_withdrawn = !has_begun && self.cancellation.has_withdrawn();
+        if self.refused_adds.forbids_request(&dispatched.next)
+            || is_write && skips_writes
+            || is_behind_withdrawn
+        {
             dispatched.next = Next::Reply(Frame::Error(ReplyError::Skipped));
         }
         let mut pause = self.node.clients.pauses.holds(is_write);
@@ -527,8 +570,9 @@ impl Connection {
         let client = Arc::clone(&self.client);
         // The run has reserved for the reply to a first attempt.
         let bytes = if may_be_answered { 0 } else { self.expected_bytes(&task) };
-        let execution = perform(Arc::clone(&self.node), Arc::clone(&self.client), task, first_attempt);
         let started = Instant::now();
+        let execution =
+            perform(Arc::clone(&self.node), Arc::clone(&self.client), task, first_attempt, started);
         let origin = guards_writes.then(|| self.origin.clone());
         self.in_flight.push_back(Box::pin(async move {
             if let Some(reserved) = client.budget.reserve(bytes).await {
@@ -628,8 +672,15 @@ impl Connection {
             }
         }
         self.write_messages(self.pipeline.output_max);
+        if self.client.is_gone() {
+            // An answer is progress, even if the client has asked for no reply.
+            self.touch();
+            if self.cancellation.has_withdrawn() {
+                self.pipeline.observe(Event::End(CloseMode::Drain));
+            }
+        }
         if self.origin.has_failed() {
-            self.pipeline.observe(Event::WriteFailed { unread: self.input.len() });
+            self.pipeline.observe(Event::WriteFailed { unread: self.unread_bytes() });
             if !self.pipeline.has_writes() {
                 self.origin = Origin::default();
             }
@@ -651,7 +702,7 @@ impl Connection {
     /// capacity.
     fn resume_later(&mut self, mut run: FinishedRun, bytes: usize) {
         let (until_drained, drained) = oneshot::channel();
-        self.until_drained = (!self.output.is_empty()).then_some(until_drained);
+        self.until_drained = (self.unsent_bytes() > 0).then_some(until_drained);
         self.pipeline.observe(Event::Postponed);
         let shards = Arc::clone(&self.node.shards);
         let budget = Arc::clone(&self.node.clients.reply_budget);
@@ -666,15 +717,45 @@ impl Connection {
 
 /// Moves bytes between a connection's buffers and its socket, and publishes the buffer usage for CLIENT LIST.
 impl Connection {
+    /// The size of the replies that have not reached the socket.
+    fn unsent_bytes(&self) -> usize {
+        self.output.len() + self.spools.as_ref().map_or(0, |spools| spools.reply_bytes())
+    }
+
+    /// The size of the input that has not been decoded. Behind a spool there may be any amount more in the socket.
+    fn unread_bytes(&self) -> usize {
+        if self.has_spooled_requests() {
+            self.input.len() + CONNECTION_INPUT_BYTES_MAX
+        } else {
+            self.input.len()
+        }
+    }
+
+    fn has_spooled_requests(&self) -> bool {
+        self.spools.as_ref().is_some_and(|spools| spools.request_bytes() > 0)
+    }
+
     /// Whether every reply has reached the socket.
     fn is_written(&self) -> bool {
-        self.output.is_empty() && !self.stream.holds_output()
+        self.output.is_empty()
+            && self.spools.as_ref().is_none_or(|spools| spools.reply_bytes() == 0)
+            && !self.stream.holds_output()
+    }
+
+    /// Whether there are replies that the socket could be given now.
+    fn waits_for_socket(&self) -> bool {
+        match &self.spools {
+            Some(spools) if spools.awaits_replies() => self.stream.holds_output(),
+            _ => !self.is_written(),
+        }
     }
 
     /// Returns the socket events to wait for.
     fn interest(&self) -> Option<Interest> {
-        let wants_input = self.pipeline.wants_input(self.input.len(), self.output.len());
-        match (wants_input, !self.is_written()) {
+        let wants_input = self.pipeline.wants_input(self.input.len(), self.unsent_bytes())
+            && !self.has_spooled_requests()
+            || self.spools.as_ref().is_some_and(|spools| spools.takes_requests());
+        match (wants_input, self.waits_for_socket()) {
             (true, true) => Some(Interest::READABLE | Interest::WRITABLE),
             (true, false) => Some(Interest::READABLE),
             (false, true) => Some(Interest::WRITABLE),
@@ -688,7 +769,11 @@ impl Connection {
         if ready.is_writable() {
             self.pipeline.observe(Event::SocketWritable);
         }
-        if ready.is_readable() {
+        if ready.is_readable() && self.spools.as_ref().is_some_and(|spools| spools.takes_requests()) {
+            if self.read_into_spool().is_err() {
+                self.pipeline.observe(self.socket_failed());
+            }
+        } else if ready.is_readable() {
             let event = self.read().unwrap_or_else(|_| self.socket_failed());
             self.pipeline.observe(event);
         }
@@ -703,10 +788,7 @@ impl Connection {
             match self.stream.try_read_buf(&mut self.input) {
                 Ok(0) => return Ok(self.input_closed()),
                 Ok(read) => {
-                    let stats = &self.node.telemetry.stats;
-                    stats.input_bytes.add(read as u64);
-                    stats.reads.increase();
-                    self.client.io_stats.add_input(read as u64);
+                    self.count_input(read);
                     self.last_read_bytes = read;
                     wanted = READ_BYTES_MAX;
                     // If there is more after all, the socket is still readable.
@@ -720,6 +802,13 @@ impl Connection {
         }
         self.touch();
         Ok(Event::Input)
+    }
+
+    fn count_input(&self, bytes: usize) {
+        let stats = &self.node.telemetry.stats;
+        stats.input_bytes.add(bytes as u64);
+        stats.reads.increase();
+        self.client.io_stats.add_input(bytes as u64);
     }
 
     /// Handles the end of input. Earlier requests are still answered, but nothing blocks on the client's behalf.
@@ -743,8 +832,15 @@ impl Connection {
         match written {
             Err(_) => self.pipeline.observe(self.socket_failed()),
             Ok(()) if self.work >= YIELD_BUDGET => {}
+            Ok(()) if self.waits_for_socket() => {
+                let now = Instant::now();
+                self.stall.note_refused(now);
+                self.output_waits_since.get_or_insert(now);
+                self.pipeline.observe(Event::SocketFull);
+            }
+            // Writing goes on when the spool has delivered.
             Ok(()) if !self.is_written() => {
-                self.stall.note_refused(Instant::now());
+                self.stall.note_accepted();
                 self.pipeline.observe(Event::SocketFull);
             }
             Ok(()) => self.stall.note_accepted(),
@@ -754,14 +850,29 @@ impl Connection {
     }
 
     fn push(&mut self) -> io::Result<()> {
-        while !self.output.is_empty() && self.work < YIELD_BUDGET {
-            match self.stream.try_write(self.output.front()) {
+        while self.work < YIELD_BUDGET {
+            let spooled = self
+                .spools
+                .as_mut()
+                .filter(|spools| spools.reply_bytes() > 0)
+                .map(|spools| &mut spools.next_replies);
+            let front = match &spooled {
+                Some(spooled) => spooled,
+                None => self.output.front(),
+            };
+            if front.is_empty() {
+                break;
+            }
+            match self.stream.try_write(front) {
                 Ok(written) => {
                     let stats = &self.node.telemetry.stats;
                     stats.output_bytes.add(written as u64);
                     stats.writes.increase();
                     self.client.io_stats.add_output(written as u64);
-                    self.output.advance(written);
+                    match spooled {
+                        Some(spooled) => spooled.advance(written),
+                        None => self.output.advance(written),
+                    }
                     self.stall.note_accepted();
                     self.work += written / BYTES_PER_WORK_UNIT;
                     self.touch();
@@ -838,8 +949,8 @@ impl Connection {
     #[inline]
     fn write_messages(&mut self, output_max: usize) {
         let has_any = self.state.subscriber.is_some() || self.state.monitor.is_some();
-        if has_any && self.pipeline.takes_messages() && self.output.len() < output_max {
-            self.take_messages(output_max - self.output.len());
+        if has_any && self.pipeline.takes_messages() && self.unsent_bytes() < output_max {
+            self.take_messages(output_max - self.unsent_bytes());
         }
     }
 
@@ -862,12 +973,16 @@ impl Connection {
 
 /// A connection's part in `maxmemory-clients`: it counts its output, and reserves for large replies.
 impl Connection {
-    /// Keeps the connection's share of the budget in step with its output. A long reply is freed only when all of it is sent.
+    /// Keeps the connection's share of the budget in step with its output. A long reply is freed only when all of it is sent or
+    /// spooled.
     fn count_output(&mut self) {
         let bytes = self.output.len() - self.output.shared_len();
         if self.output.is_empty() {
             self.share.resize(0);
-            self.until_drained = None;
+            self.output_waits_since = None;
+            if self.unsent_bytes() == 0 {
+                self.until_drained = None;
+            }
         } else if bytes > self.share.bytes()
             && (bytes > COUNTED_BYTES_MIN || self.stall.next_probe().is_some())
         {
@@ -925,6 +1040,13 @@ fn kind(DispatchedRequest { next, topology, .. }: &DispatchedRequest) -> Kind {
         ),
         Next::Publish(_) => Kind::Publish,
         Next::Exclusive(_) => Kind::Exclusive,
+    }
+}
+
+async fn transferred(spools: &mut Option<Box<Spools>>) -> Transfer {
+    match spools {
+        Some(spools) => spools.transferred().await,
+        None => std::future::pending().await,
     }
 }
 

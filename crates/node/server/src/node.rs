@@ -1,5 +1,6 @@
 //! The services that the commands of clients use. `rivermark_control` creates them.
 
+mod client_limits;
 pub mod disk_limit;
 pub mod memory_limit;
 mod retained_memory;
@@ -18,6 +19,7 @@ use crate::clients::Clients;
 use crate::clients::access::{Access, retire_connections_of_deleted_users};
 use crate::clients::pubsub::PubSub;
 use crate::clients::sentinel::Sentinel;
+use crate::clients::spool_space::SpoolSpace;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::health::ClusterHealth;
 use crate::cluster::scripts::KnownScripts;
@@ -37,6 +39,7 @@ pub struct Node {
     pub lifetime: Arc<ShutdownSignals>,
     pub memory: Arc<MemoryLimit>,
     pub disk: Arc<DiskLimit>,
+    pub spools: Arc<SpoolSpace>,
     pub saves: Arc<Saves>,
     pub sentinel: Arc<Sentinel>,
     pub pubsub: Arc<PubSub>,
@@ -46,8 +49,8 @@ pub struct Node {
 
 impl Node {
     /// Starts the loops that run until the node stops.
-    pub fn spawn_loops(&self, services: &TaskTracker) {
-        let Self { cluster, shards, access, clients, telemetry, memory, health, lifetime, .. } = self;
+    pub fn spawn_loops(self: &Arc<Self>, services: &TaskTracker) {
+        let Self { cluster, shards, access, clients, memory, health, lifetime, .. } = &**self;
         let stopping = &lifetime.stopping;
         services.spawn(settings::follow(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
         services.spawn(retire_connections_of_deleted_users(
@@ -63,13 +66,8 @@ impl Node {
             disk_limit::disk_room(health),
             stopping.clone(),
         ));
-        services.spawn(Arc::clone(memory).run(
-            Arc::clone(cluster),
-            Arc::clone(shards),
-            Arc::clone(clients),
-            Arc::clone(telemetry),
-            stopping.clone(),
-        ));
+        services.spawn(Arc::clone(memory).run(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
+        services.spawn(client_limits::enforce(Arc::clone(self)));
         services.spawn(Arc::clone(&self.disk).run(
             Arc::clone(cluster),
             Arc::clone(shards),

@@ -155,6 +155,12 @@ pub enum Mutant {
     HideLosses,
     /// A node that has exceeded `maxmemory` does not notice that data is deleted.
     StayOutOfMemory,
+    /// A connection stops reading from a client that reads only after its last write.
+    WaitForSendingClient,
+    /// The replies of slow readers stay in memory, and hold up the large replies of others.
+    KeepSlowReplies,
+    /// A pop is sent after an outage although its client has closed the connection.
+    PopForGoneClient,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

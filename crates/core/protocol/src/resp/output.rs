@@ -1,6 +1,6 @@
 //! A client's output buffer. Long replies are encoded chunk by chunk, as the socket accepts them.
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use super::encoder::{Backlog, CHUNK_BYTES, Protocol, ReplyWriter, Segment};
 
@@ -75,6 +75,18 @@ impl Output {
         if self.is_empty() {
             *self = Self::default();
         }
+    }
+
+    /// Removes up to `bytes_max` encoded bytes from the front. They share no memory with the rest.
+    pub fn take(&mut self, bytes_max: usize) -> Bytes {
+        let mut taken = Vec::with_capacity(bytes_max);
+        while taken.len() < bytes_max && !self.is_empty() {
+            let front = self.front();
+            let length = front.len().min(bytes_max - taken.len());
+            taken.extend_from_slice(&front[..length]);
+            self.advance(length);
+        }
+        taken.into()
     }
 
     /// Merges the first segments into one chunk. Many short ones would each cost a system call.

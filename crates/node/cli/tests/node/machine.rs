@@ -98,18 +98,43 @@ fn idle_http_connections_take_neither_the_last_open_files_nor_health_checks() {
     assert!(!saved.expect("a reply").is_error());
 }
 
+/// In how many seconds the node's end of an idle connection sends a keepalive.
+fn seconds_to_keepalive(client: &TcpStream) -> Option<u64> {
+    let ends = [client.peer_addr(), client.local_addr()]
+        .map(|end| format!("0100007F:{:04X}", end.expect("connected").port()));
+    let sockets = fs::read_to_string("/proc/net/tcp").expect("Linux");
+    let socket = sockets.lines().find(|line| line.contains(&ends.join(" "))).expect("the node's end");
+    // The kind of the socket's timer, and its ticks: see proc_net_tcp in the kernel's documentation.
+    let ticks = socket.split_whitespace().nth(5)?.strip_prefix("02:")?;
+    Some(u64::from_str_radix(ticks, 16).expect("a number") / 100)
+}
+
 #[test]
 fn http_connections_have_tcp_keepalive() {
     let server = Server::start();
     let idle = TcpStream::connect(("127.0.0.1", server.http)).expect("the node listens");
     // Connections are accepted in order.
     assert_eq!(server.get("/livez").0, 200);
-    let ends =
-        [server.http, idle.local_addr().expect("bound").port()].map(|port| format!("0100007F:{port:04X}"));
-    let sockets = fs::read_to_string("/proc/net/tcp").expect("Linux");
-    let socket = sockets.lines().find(|line| line.contains(&ends.join(" "))).expect("the node's end");
-    // The kind of the socket's timer: see proc_net_tcp in the kernel's documentation.
-    assert!(socket.split_whitespace().nth(5).is_some_and(|timer| timer.starts_with("02:")), "{socket}");
+    assert!(seconds_to_keepalive(&idle).is_some());
+}
+
+#[test]
+fn config_set_changes_the_tcp_keepalive_of_new_connections() {
+    let server = Server::start();
+    let connect = || Connection::open(server.port).expect("the node listens");
+    for (seconds, expected) in [("60", Some(1..=60)), ("0", None), ("100000", Some(32_000..=32_767))] {
+        assert!(
+            !connect().command(&["CONFIG", "SET", "tcp-keepalive", seconds]).expect("a reply").is_error()
+        );
+        let idle = connect();
+        // Connections are accepted in order.
+        connect().command(&["PING"]).expect("a reply");
+        let found = seconds_to_keepalive(idle.stream());
+        assert!(
+            expected.map_or(found.is_none(), |range| found.is_some_and(|it| range.contains(&it))),
+            "{seconds}: {found:?}"
+        );
+    }
 }
 
 /// Writes a self-signed certificate, and returns the flags with which a node shows it and trusts it.

@@ -126,6 +126,8 @@ fn process(node: &Node, out: &mut Exposition) {
     out.add("rivermark_connections", &[], node.clients.count());
     out.add("rivermark_connections_blocked", &[], node.clients.blocked());
     out.add("rivermark_client_output_buffer_bytes", &[], node.clients.reply_budget.held_bytes());
+    out.add("rivermark_client_spool_bytes", &[], node.data_path.spools.used_bytes());
+    out.add("rivermark_client_spool_disconnections_total", &[], stats.spool_disconnects.get());
     out.add("rivermark_connections_total", &[], node.clients.total());
     for reason in Reason::ALL {
         let refused = node.access.log.count(reason);

@@ -112,6 +112,7 @@ pub fn start_on(
         let secret = platform.secret.clone();
         let default_memory = platform.history.memory_bytes;
         let memory_meter = Arc::clone(&platform.memory_meter);
+        let fs = Arc::clone(&platform.fs);
         let detects_stalls = platform.dialer.detects_stalls();
         let host = ShardHost::new(Arc::clone(&counters));
         let raft = RaftNode::start(raft_options(&config, &host, platform))
@@ -127,6 +128,7 @@ pub fn start_on(
             certificates.clone(),
             memory_meter,
             default_memory,
+            fs,
         );
         let console = console::open(&node, secret.as_deref());
 

@@ -4,6 +4,8 @@
 use std::sync::atomic::{AtomicI32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 /// The values are as of the last time that the connection waited for something.
 #[derive(Debug, Default)]
 pub struct IoStats {
@@ -16,6 +18,7 @@ pub struct IoStats {
     message_bytes: AtomicUsize,
     apportioned_message_bytes: AtomicUsize,
     monitor_bytes: AtomicUsize,
+    spooled: Mutex<SpoolUsage>,
     /// How long the socket had accepted nothing when it was last tried.
     stalled_ms: AtomicU64,
     /// Bit 0 is set while the connection waits to read, bit 1 while it waits to write.
@@ -32,6 +35,15 @@ pub struct BufferUsage {
     pub bytes: usize,
     /// The memory that the buffer takes, in bytes.
     pub capacity: usize,
+}
+
+/// What a connection has spooled to disk, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpoolUsage {
+    pub requests: u64,
+    pub replies: u64,
+    /// The size of its files, which also have bytes that were read back.
+    pub disk: u64,
 }
 
 impl BufferUsage {
@@ -70,6 +82,14 @@ impl IoStats {
             bytes: self.output_bytes.load(Ordering::Relaxed),
             capacity: self.output_capacity.load(Ordering::Relaxed),
         }
+    }
+
+    pub fn set_spooled(&self, usage: SpoolUsage) {
+        *self.spooled.lock() = usage;
+    }
+
+    pub fn spooled(&self) -> SpoolUsage {
+        *self.spooled.lock()
     }
 
     pub fn set_messages(&self, bytes: usize, apportioned: usize) {

@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::reply_budget::ReplyBudget;
+use super::reply_budget::{Holder, ReplyBudget};
+use super::spool_space::{self, SpoolSpace};
 use super::{Client, ClientInfo, IoStats};
 use crate::clients::access::Principal;
 use crate::clients::pauses::Pauses;
@@ -138,18 +139,47 @@ impl Clients {
     }
 
     /// Evicts clients whose unread replies use memory that other clients need. Returns how many were evicted.
-    pub fn enforce_reply_budget(&self, max: u64) -> u64 {
+    pub fn enforce_reply_budget(&self, max: u64, spools: &SpoolSpace) -> u64 {
         self.reply_budget.set_max(usize::try_from(max).unwrap_or(usize::MAX));
-        let evicted = self.reply_budget.select_evictions(|| {
-            let evictable = self.all().into_iter().filter(|client| !client.info.lock().no_evict);
-            evictable
-                .map(|client| {
-                    (Arc::clone(&client), client.io_stats.apportioned_bytes(), client.io_stats.stalled_for())
-                })
-                .collect()
+        if !self.reply_budget.is_short() && spools.used_bytes() == 0 {
+            return 0;
+        }
+        let evictable =
+            self.all().into_iter().filter(|client| !client.info.lock().no_evict && !client.is_killed());
+        let holders = evictable.map(|client| Holder {
+            in_memory: client.io_stats.apportioned_bytes(),
+            spooled: usize::try_from(client.io_stats.spooled().replies).unwrap_or(usize::MAX),
+            stalled_for: client.io_stats.stalled_for(),
+            client,
         });
+        let evicted = self.reply_budget.select_evictions(holders.collect());
         for client in &evicted {
             tracing::warn!(client = %client.peer, details = client.line(), "closing client: it is not reading its replies and maxmemory-clients is exceeded");
+            client.kill();
+        }
+        evicted.len() as u64
+    }
+
+    /// Evicts the clients with the largest spools until the others fit. Returns how many were evicted.
+    pub fn enforce_spool_max(&self, spools: &SpoolSpace) -> u64 {
+        let max = spools.max_bytes();
+        if spools.used_bytes() <= max {
+            return 0;
+        }
+        let holders = self.all().into_iter().filter(|client| !client.is_killed()).map(|client| {
+            let bytes = client.io_stats.spooled().disk;
+            (client, bytes)
+        });
+        let evicted = spool_space::select_evictions(holders.collect(), max);
+        for (client, spooled) in &evicted {
+            tracing::warn!(
+                client = %client.peer,
+                spooled,
+                max,
+                details = client.line(),
+                "closing client: it has spooled the most, and the spools exceed maxdisk-clients or half of the free disk space. \
+                 Send shorter pipelines, or add space"
+            );
             client.kill();
         }
         evicted.len() as u64

@@ -65,6 +65,12 @@ impl ClusterHandle {
         Observation { local: self.id(), leaders: leaders.collect(), unreachable: others.copied().collect() }
     }
 
+    /// Whether some shard with slots has no leader that this node reaches.
+    pub fn lacks_leader(&self) -> bool {
+        let observation = self.observation();
+        self.topology().slot_owners().any(|shard| observation.leader_of(shard).is_none())
+    }
+
     /// How many log entries this node's replicas have applied, all together. Clients see it as the replication offset.
     pub fn applied_total(&self) -> u64 {
         self.raft.statuses().iter().map(|replica| position(replica.applied)).sum()

@@ -90,7 +90,7 @@ async fn next(node: &Node, listener: &dyn Listener) -> Option<(AnySocket, Socket
         };
         match accepted {
             Ok((stream, peer)) => {
-                let idle = Duration::from_secs(node.config.tcp_keepalive);
+                let idle = Duration::from_secs(node.config.tcp_keepalive.get());
                 if !idle.is_zero()
                     && let Err(error) = stream.keep_alive(idle)
                 {

@@ -12,7 +12,8 @@
 //! - Requests that [`super::merge`] has put into a run of writes count as writes.
 //! - After a write has failed for lack of a shard, no write that had been received by then is started.
 //! - The in-flight requests, the replies that the client has not read, and the input that waits behind them are bounded.
-//!   Beyond the bounds the socket is not read, and TCP holds the client back.
+//!   Beyond the bounds the socket is not read, and TCP holds the client back. But a client may read only after it has sent everything, so
+//!   the input goes to disk while the pipeline waits for the client ([`super::spooling`]).
 
 mod events;
 
@@ -312,6 +313,11 @@ impl Pipeline {
             && self.requests_in_flight < CONNECTION_REQUESTS_IN_FLIGHT_MAX;
         let has_use = (self.needs_input && has_room) || unread < CONNECTION_INPUT_BYTES_MAX;
         self.close_mode == CloseMode::No && !self.is_input_closed && has_use
+    }
+
+    /// Whether no further request is started before the client reads replies. A shard that is slow does not cause that.
+    pub fn waits_for_client(&self, unsent: usize) -> bool {
+        unsent >= self.output_max || self.close_mode != CloseMode::No
     }
 
     fn takes_requests(&self, unsent: usize) -> bool {

@@ -12,6 +12,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::Rejection;
 use rivermark_protocol::ReplyError;
 use rivermark_shards::Origin;
+use tokio::time::Instant;
 
 use super::order::OrderScope;
 use super::run::FinishedRun;
@@ -99,7 +100,8 @@ impl Replanner {
                 Next::Exclusive(task) if collected.is_none() => {
                     self.client.written.add_all();
                     let TaskResult::Answer(answer) =
-                        perform(Arc::clone(&self.node), Arc::clone(&self.client), task, None).await
+                        perform(Arc::clone(&self.node), Arc::clone(&self.client), task, None, Instant::now())
+                            .await
                     else {
                         unreachable!("every write has an answer")
                     };

@@ -15,6 +15,8 @@ pub(super) struct Stall {
     refused: Option<(Instant, Instant)>,
     /// A client that has gone on after a pause may take a longer one.
     allowance: Duration,
+    /// When requests were last spooled. A client that is still sending its pipeline has not stopped.
+    sent_at: Option<Instant>,
 }
 
 impl Stall {
@@ -28,9 +30,20 @@ impl Stall {
         }
     }
 
+    pub(super) fn note_sending(&mut self, now: Instant) {
+        self.sent_at = Some(now);
+    }
+
+    /// For how long the socket has accepted nothing.
+    pub(super) fn full_for(&self) -> Duration {
+        self.refused.map_or(Duration::ZERO, |(first, last)| last - first)
+    }
+
     /// A stall ends with the last attempt, so a node that was too busy to try blames no client.
     pub(super) fn duration(&self) -> Duration {
-        self.refused.map_or(Duration::ZERO, |(first, last)| (last - first).saturating_sub(self.allowance))
+        let Some((first, last)) = self.refused else { return Duration::ZERO };
+        last.saturating_duration_since(self.sent_at.map_or(first, |at| at.max(first)))
+            .saturating_sub(self.allowance)
     }
 
     pub(super) fn next_probe(&self) -> Option<Instant> {
@@ -54,5 +67,15 @@ mod tests {
             stall.note_accepted();
             assert_eq!((stall.duration(), stall.next_probe()), (Duration::ZERO, None));
         }
+    }
+
+    #[test]
+    fn a_client_that_is_sending_has_not_stopped() {
+        let mut stall = Stall::default();
+        let now = Instant::now();
+        stall.note_refused(now);
+        stall.note_sending(now + Duration::from_secs(9));
+        stall.note_refused(now + Duration::from_secs(10));
+        assert_eq!((stall.duration(), stall.full_for()), (Duration::from_secs(1), Duration::from_secs(10)));
     }
 }

@@ -51,15 +51,24 @@ pub struct Reader<'a> {
     pub permit: Permit,
     pub access: &'a Access,
     pub stopping: &'a CancellationToken,
+    /// When the command began. Its timeout includes the wait for `maxmemory-clients`.
+    pub started: Instant,
 }
 
 impl Reader<'_> {
+    fn deadline(&self, block: Option<Block>) -> Option<Instant> {
+        match block {
+            Some(Block::Ms(ms)) => self.started.checked_add(Duration::from_millis(ms)),
+            Some(Block::Forever) | None => None,
+        }
+    }
+
     fn expects_wait(&self, read: impl FnOnce() -> ReadId, deadline: Option<Instant>) -> bool {
         self.client.deferral.expects_wait(read, deadline) && !self.client.is_gone()
     }
 }
 
-/// XREAD with BLOCK. `None` if the client is gone and would have to wait.
+/// XREAD with BLOCK. `None` if it would have to wait, and the client is gone or the node is stopping.
 pub async fn read(
     shards: &Arc<Shards>,
     mut reader: Reader<'_>,
@@ -67,7 +76,7 @@ pub async fn read(
     first_attempt: Option<FirstAttempt>,
 ) -> Option<Answer> {
     let BlockingRead { mut read, block } = request;
-    let deadline = deadline_of(block);
+    let deadline = reader.deadline(block);
     let shard = owner_of(read.streams.iter().map(|(key, _)| key), &shards.topology());
     let local = shard.and_then(|shard| shards.host.begin_local_read(shard));
     let first = match first_attempt {
@@ -111,7 +120,7 @@ pub async fn read_group(
     first_attempt: Option<FirstAttempt>,
 ) -> Option<Answer> {
     let BlockingReadGroup { read, block } = request;
-    let deadline = deadline_of(block);
+    let deadline = reader.deadline(block);
     let reads_pending = read.streams.iter().any(|(_, from)| matches!(from, GroupReadFrom::Pending(_)));
     let may_wait = block.is_some() && !reads_pending;
     let id =
@@ -150,7 +159,7 @@ pub async fn pop(
     block: Block,
     first_attempt: Option<FirstAttempt>,
 ) -> Option<Answer> {
-    let deadline = deadline_of(Some(block));
+    let deadline = reader.deadline(Some(block));
     let wait = pop_wait(&write);
     let attempt = || shards.propose(Command::MultiKey(write.clone()));
     let id = || ReadId::of(&wait.keys);
@@ -188,13 +197,6 @@ pub fn pop_wait(write: &MultiKeyWrite) -> PopWait {
 fn fair_share(read: &XReadGroup, is_shared: bool) -> XReadGroup {
     let count = if is_shared { Some(read.count.map_or(1, |count| count.min(1))) } else { read.count };
     XReadGroup { count, ..read.clone() }
-}
-
-fn deadline_of(block: Option<Block>) -> Option<Instant> {
-    match block {
-        Some(Block::Ms(ms)) => Instant::now().checked_add(Duration::from_millis(ms)),
-        Some(Block::Forever) | None => None,
-    }
 }
 
 /// The null array, which also ends a pop that has timed out.

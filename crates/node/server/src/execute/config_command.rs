@@ -233,7 +233,7 @@ mod tests {
             ("maxmemory-policy", "noeviction", "allkeys-lru"),
             ("databases", "16", "17"),
             ("client-query-buffer-limit", "128mb", "1gb"),
-            ("tcp-keepalive", "300", "301"),
+            ("retry-ms-max", "10000", "10001"),
             ("port", "\"6379\"", "x"),
             ("bind", "127.0.0.1", "0.0.0.0"),
             ("TLS-AUTH-CLIENTS", "Yes", "no"),

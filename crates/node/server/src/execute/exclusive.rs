@@ -7,6 +7,7 @@ use rivermark_commands::command::Restore;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::{Frame, Output, ReplyError};
 use rivermark_router::plan_move;
+use rivermark_shards::Cancellation;
 use rivermark_stream::is_dump_of_value;
 use rivermark_types::StreamKey;
 use tokio::time::Instant;
@@ -28,7 +29,7 @@ pub enum TaskResult {
     Answer(Answer),
     /// WATCH: the reply is `+OK`, and the connection state stores these versions.
     Watched(Vec<(StreamKey, u64)>),
-    /// The client of a blocking read is gone. There is no reply, and nothing behind the read may run.
+    /// The client of a blocking read is gone, or the node is stopping. There is no reply, and nothing behind the read may run.
     Abandoned,
 }
 
@@ -124,12 +125,13 @@ pub async fn perform(
     client: Arc<Client>,
     task: Task,
     first_attempt: Option<FirstAttempt>,
+    started: Instant,
 ) -> TaskResult {
     let task = match task {
         // A transaction over several shards publishes after its commit, which must go on if its client leaves.
         Task::Exec(prepared) if transaction::has_messages(&prepared.replies) => {
-            let execution =
-                tokio::spawn(async move { transaction::execute(&node, &client, *prepared).await });
+            let execution = async move { transaction::execute(&node, &client, *prepared).await };
+            let execution = tokio::spawn(Cancellation::current().unwrap_or_default().scope(execution));
             return execution.await.map_or(TaskResult::Abandoned, TaskResult::Answer);
         }
         task => task,
@@ -137,7 +139,8 @@ pub async fn perform(
     let client = &*client;
     let shards = &node.shards;
     let node = &*node;
-    let reader = |permit| Reader { client, permit, access: &node.access, stopping: &node.lifetime.stopping };
+    let reader =
+        |permit| Reader { client, permit, access: &node.access, stopping: &node.lifetime.stopping, started };
     let answer = |result: Result<_, ReplyError>| result.map_or_else(Answer::from, Answer::Outcome);
     let unless_gone = |answer: Option<Answer>| answer.map_or(TaskResult::Abandoned, TaskResult::Answer);
     TaskResult::Answer(match task {

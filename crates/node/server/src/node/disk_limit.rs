@@ -24,6 +24,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::clients::spool_space::SpoolSpace;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::health::ClusterHealth;
 use crate::cluster::outbox::DiskRoom;
@@ -44,6 +45,7 @@ const GROWTH_SAMPLES: usize = 61;
 
 pub struct DiskLimit {
     config: Arc<Config>,
+    spools: Arc<SpoolSpace>,
     is_short: AtomicBool,
     /// Locked for a whole round, so that an earlier round cannot undo a later one.
     growth: Mutex<Growth>,
@@ -51,9 +53,10 @@ pub struct DiskLimit {
 }
 
 impl DiskLimit {
-    pub fn new(config: Arc<Config>) -> Self {
+    pub fn new(config: Arc<Config>, spools: Arc<SpoolSpace>) -> Self {
         Self {
             config,
+            spools,
             is_short: AtomicBool::new(false),
             growth: Mutex::default(),
             storage: Default::default(),
@@ -88,10 +91,15 @@ impl DiskLimit {
         let mut growth = self.growth.lock().await;
         let raft = &cluster.raft;
         let maxdisk = self.config.maxdisk.get();
-        let usage = raft.disk_usage().await;
+        let spooled_before = self.spools.used_bytes();
+        let mut usage = raft.disk_usage().await;
+        // Spools give way to data. One may have grown or ended while the file system was measured.
+        usage.available_bytes =
+            usage.available_bytes.saturating_add(spooled_before.max(self.spools.used_bytes()));
         let history = raft.history_stats();
         let replicas = raft.replicas();
         let space = Space::of(&usage, history.fresh_bytes, maxdisk, self.is_short());
+        self.spools.set_max(self.config.maxdisk_clients.get(), space.room());
         // Writes take no space on a node without stream shards.
         let is_low = space.is_short && !replicas.is_empty();
         raft.set_disk_pressure(

@@ -23,13 +23,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 use crate::node::retained_memory::{RetainedMemory, Sample};
 use crate::process::memory_meter::MemoryMeter;
 use crate::process::usage::RealMemory;
-use crate::telemetry::Telemetry;
 
 const MIB: u64 = 1 << 20;
 const ENFORCE_INTERVAL: Duration = Duration::from_millis(100);
@@ -114,13 +112,11 @@ impl MemoryLimit {
         stored
     }
 
-    /// Enforces both limits and `maxmemory-clients` until the node stops.
+    /// Enforces both limits until the node stops.
     pub async fn run(
         self: Arc<Self>,
         cluster: Arc<ClusterHandle>,
         shards: Arc<Shards>,
-        clients: Arc<Clients>,
-        telemetry: Arc<Telemetry>,
         stopping: CancellationToken,
     ) {
         let mut rounds = cluster.raft.ticks(ENFORCE_INTERVAL);
@@ -133,10 +129,6 @@ impl MemoryLimit {
                     .scripts
                     .set_spare_memory(self.meter.real_memory().as_ref().map_or(u64::MAX, spare_bytes));
             }
-            telemetry
-                .stats
-                .slow_client_disconnects
-                .add(clients.enforce_reply_budget(self.config.maxmemory_clients.get()));
             self.enforce(&cluster, &shards).await;
         }
     }

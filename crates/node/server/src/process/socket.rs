@@ -16,6 +16,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::io::poll_read_buf;
 
 const BACKLOG: i32 = 4096;
+/// Linux refuses a longer time.
+const KEEPALIVE_IDLE_MAX: Duration = Duration::from_secs(32_767);
 
 /// A connected stream of bytes that can also be used without waiting.
 ///
@@ -122,6 +124,7 @@ impl Socket for TcpStream {
     }
 
     fn keep_alive(&self, idle: Duration) -> io::Result<()> {
+        let idle = idle.min(KEEPALIVE_IDLE_MAX);
         let interval = (idle / 3).max(Duration::from_secs(1));
         SockRef::from(self)
             .set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3))

@@ -42,6 +42,8 @@ pub struct Stats {
     pub writes: Counter,
     /// Connections that were closed because they did not read their replies or their MONITOR lines.
     pub slow_client_disconnects: Counter,
+    /// Clients that were closed because their requests or replies could not be spooled.
+    pub spool_disconnects: Counter,
 }
 
 impl Default for Stats {
@@ -59,6 +61,7 @@ impl Default for Stats {
             reads: Counter::default(),
             writes: Counter::default(),
             slow_client_disconnects: Counter::default(),
+            spool_disconnects: Counter::default(),
         }
     }
 }
@@ -156,6 +159,7 @@ impl Stats {
             &self.reads,
             &self.writes,
             &self.slow_client_disconnects,
+            &self.spool_disconnects,
         ] {
             counter.subtract(counter.get());
         }

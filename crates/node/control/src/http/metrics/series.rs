@@ -45,6 +45,14 @@ pub const SERIES: &[Series] = &[
         "rivermark_client_output_buffer_bytes",
         "Replies, messages and MONITOR lines that wait for clients.",
     ),
+    gauge(
+        "rivermark_client_spool_bytes",
+        "Disk space of the requests and replies that are spooled for clients.",
+    ),
+    counter(
+        "rivermark_client_spool_disconnections_total",
+        "Clients that were disconnected because their requests or replies could not be spooled.",
+    ),
     counter("rivermark_commands_total", "Commands answered."),
     counter("rivermark_commands_failed_total", "Commands answered with an error."),
     histogram(

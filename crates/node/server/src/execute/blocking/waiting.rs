@@ -39,6 +39,8 @@ enum WaitResult {
     GroupRemoved(StreamKey, GroupName),
     /// Slots have other owners, which may include those of the reader's keys.
     Resharded,
+    /// The node is stopping. As in Redis, the connection closes without a reply, because workers take an error for fatal.
+    Stopping,
     Ended(Answer),
 }
 
@@ -80,7 +82,8 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
         }
     }
 
-    /// Repeats the read whenever it may find something, until it does or the wait is over. `None` if the client is gone.
+    /// Repeats the read whenever it may find something, until it does or the wait is over. `None` if the client is gone, or
+    /// the node is stopping.
     pub(super) async fn until_answered<F>(
         mut self,
         conditions: impl Fn(&Topology) -> Conditions,
@@ -108,6 +111,7 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
                 WaitResult::GroupRemoved(key, group) => {
                     return Some(Box::pin(group_removed(shards, key, group)).await);
                 }
+                WaitResult::Stopping => return None,
                 WaitResult::Resharded => {}
                 WaitResult::AttemptDue(ended) => {
                     if let Some(answer) = Box::pin(self.attempt_without_taking(current)).await.or(ended) {
@@ -186,7 +190,7 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
     async fn wait_once(&mut self, wait: &mut Wait, planned: &Topology) -> WaitResult {
         let Self {
             shards,
-            reader: Reader { client, permit, access, stopping },
+            reader: Reader { client, permit, access, stopping, .. },
             waiter,
             deferred,
             has_found_nothing,
@@ -237,9 +241,9 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
                 Some(_) => ReplyError::UnblockedByFailover.into(),
                 None => ReplyError::AuthenticationRequired.into(),
             }),
-            () = stopping.cancelled() => WaitResult::Ended(ReplyError::UnblockedByFailover.into()),
+            () = stopping.cancelled() => WaitResult::Stopping,
         };
-        if let WaitResult::Ended(_) = next {
+        if let WaitResult::Ended(_) | WaitResult::Stopping = next {
             return next;
         }
         // The user's permissions may have changed during the wait.

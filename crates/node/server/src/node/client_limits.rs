@@ -1,0 +1,21 @@
+//! Enforces `maxmemory-clients` and `maxdisk-clients`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Node;
+
+const ENFORCE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Disconnects clients as the two limits require, until the node stops.
+pub(super) async fn enforce(node: Arc<Node>) {
+    let Node { config, clients, spools, telemetry, .. } = &*node;
+    let mut rounds = node.cluster.raft.ticks(ENFORCE_INTERVAL);
+    while node.lifetime.stopping.run_until_cancelled(rounds.tick()).await.is_some() {
+        telemetry
+            .stats
+            .slow_client_disconnects
+            .add(clients.enforce_reply_budget(config.maxmemory_clients.get(), spools));
+        telemetry.stats.spool_disconnects.add(clients.enforce_spool_max(spools));
+    }
+}
