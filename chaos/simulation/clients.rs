@@ -60,13 +60,17 @@ fn observe_reply(reply: &io::Result<Wire>) {
 }
 
 pub async fn connect(node: u64) -> io::Result<Connection> {
+    Ok(Connection::new(open_socket(node).await?, REPLY_TIMEOUT).observed_by(observe_reply))
+}
+
+pub async fn open_socket(node: u64) -> io::Result<SimulatedSocket> {
     let address = host(node, RESP_PORT);
     let connecting = timeout(CONNECT_TIMEOUT, SimulatedSocket::connect(&address));
     let socket = connecting.await.map_err(|_| io::ErrorKind::TimedOut)?;
     if socket.is_err() && REFUSALS.replace(REFUSALS.get() + 1) >= REFUSALS_MAX {
         sleep(REFUSAL_PAUSE).await;
     }
-    Ok(Connection::new(socket?, REPLY_TIMEOUT).observed_by(observe_reply))
+    socket
 }
 
 /// A cluster with this many nodes.

@@ -37,6 +37,7 @@ mod restarts;
 mod restore;
 mod run;
 mod scenario;
+mod slow_clients;
 mod standby;
 mod trials;
 mod upgrade;

@@ -1,5 +1,7 @@
 //! Adapts turmoil's sockets to the interfaces of the node.
 
+mod buffers;
+
 use std::cell::Cell;
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -8,7 +10,7 @@ use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -46,6 +48,8 @@ fn note_write(bytes: &[u8]) {
 
 pub struct SimulatedSocket {
     stream: TcpStream,
+    /// Its own address, and its peer's.
+    ends: buffers::Direction,
     /// Data that was read ahead, to find out whether there is any.
     read_ahead: BytesMut,
     /// What followed that data: end of file, or an error.
@@ -62,8 +66,18 @@ impl SimulatedSocket {
         TcpStream::connect(address).await.map(Self::new)
     }
 
+    /// Gives a new connection buffers of this size, so that each side waits while the other does not read.
+    pub fn with_buffers(self, bytes: usize) -> Self {
+        buffers::limit(self.ends, bytes);
+        self
+    }
+
     fn new(stream: TcpStream) -> Self {
         Self {
+            ends: (
+                stream.local_addr().expect("it is connected"),
+                stream.peer_addr().expect("it is connected"),
+            ),
             stream,
             read_ahead: BytesMut::new(),
             ended: None,
@@ -71,6 +85,18 @@ impl SimulatedSocket {
             is_grpc_client: false,
             has_dropped_bytes: false,
         }
+    }
+
+    /// Writes to a connection that has limited buffers.
+    fn write_within(&mut self, free: usize, bytes: &[u8]) -> io::Result<usize> {
+        if free == 0 {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let written = self.stream.try_write(&bytes[..bytes.len().min(free)])?;
+        buffers::note_written(self.ends, written);
+        // Such connections carry megabytes, which take too long to hash.
+        fingerprint::note(&written.to_le_bytes());
+        Ok(written)
     }
 
     fn drops_bytes(&self) -> bool {
@@ -87,10 +113,19 @@ impl SimulatedSocket {
         match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Ok(())) if buffer.filled().is_empty() => self.ended = Some(Ok(())),
-            Poll::Ready(Ok(())) => self.read_ahead.extend_from_slice(buffer.filled()),
+            Poll::Ready(Ok(())) => {
+                buffers::note_read((self.ends.1, self.ends.0), buffer.filled().len());
+                self.read_ahead.extend_from_slice(buffer.filled());
+            }
             Poll::Ready(Err(error)) => self.ended = Some(Err(error)),
         }
         Poll::Ready(())
+    }
+}
+
+impl Drop for SimulatedSocket {
+    fn drop(&mut self) {
+        buffers::close(self.ends);
     }
 }
 
@@ -100,7 +135,10 @@ impl Socket for SimulatedSocket {
         if wanted.is_readable() && self.poll_readable(context).is_ready() {
             ready |= Ready::READABLE;
         }
-        if wanted.is_writable() && pin!(self.stream.writable()).poll(context)?.is_ready() {
+        if wanted.is_writable()
+            && buffers::free_bytes(self.ends, Some(context.waker())) != Some(0)
+            && pin!(self.stream.writable()).poll(context)?.is_ready()
+        {
             ready |= Ready::WRITABLE;
         }
         if ready.is_empty() { Poll::Pending } else { Poll::Ready(Ok(ready)) }
@@ -120,6 +158,8 @@ impl Socket for SimulatedSocket {
     }
 
     fn try_read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
+        // As on a real socket, a read that follows another gets what else has arrived.
+        let _ = self.poll_readable(&mut Context::from_waker(Waker::noop()));
         let mut bytes = vec![0; self.read_ahead.len().max(1)];
         let count = self.try_read(&mut bytes)?;
         buffer.extend_from_slice(&bytes[..count]);
@@ -127,6 +167,9 @@ impl Socket for SimulatedSocket {
     }
 
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(free) = buffers::free_bytes(self.ends, None) {
+            return self.write_within(free, bytes);
+        }
         let written = self.stream.try_write(bytes)?;
         note_write(&bytes[..written]);
         Ok(written)
@@ -191,6 +234,12 @@ impl AsyncWrite for SimulatedSocket {
         if self.has_dropped_bytes || self.dialed.as_deref().is_some_and(is_rejected) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
+        if let Some(free) = buffers::free_bytes(self.ends, Some(context.waker())) {
+            return match self.write_within(free, bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
+                result => Poll::Ready(result),
+            };
+        }
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         if let Poll::Ready(Ok(written)) = written {
             note_write(&bytes[..written]);
@@ -236,8 +285,9 @@ impl Dialer for SimulatedDialer {
             if is_rejected(&address) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let socket = SimulatedSocket::connect(&address).await?;
-            Ok(Box::new(SimulatedSocket { dialed: Some(address), ..socket }) as Connection)
+            let mut socket = SimulatedSocket::connect(&address).await?;
+            socket.dialed = Some(address);
+            Ok(Box::new(socket) as Connection)
         })
     }
 

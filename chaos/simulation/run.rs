@@ -45,7 +45,7 @@ use crate::scenario::Scenario;
 use crate::trials::{Trials, refusals};
 use crate::workload::values::ValueClients;
 use crate::world::{CLIENTS, Requests, TOOLS, World, new_sim};
-use crate::{fast_paths, fingerprint, idempotence, limits, upgrade, users, values};
+use crate::{fast_paths, fingerprint, idempotence, limits, slow_clients, upgrade, users, values};
 
 /// Commands may still arrive this long after their client has given up.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -295,6 +295,11 @@ fn start_values(shared: &Rc<Shared>, recorder: &Arc<Recorder>, tasks: &mut JoinS
     tasks.spawn_local(async move {
         let found = fast_paths::pipelines::run(mixing.plan.spec.nodes, || mixing.are_faults_over()).await;
         mixing.findings.borrow_mut().extend(found);
+    });
+    let lagging = Rc::clone(shared);
+    tasks.spawn_local(async move {
+        let found = slow_clients::run(lagging.plan.spec.nodes, || lagging.are_faults_over()).await;
+        lagging.findings.borrow_mut().extend(found);
     });
     if shared.plan.spec.version >= WHOLE_REFUSALS {
         let shared = Rc::clone(shared);

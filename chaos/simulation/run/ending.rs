@@ -16,7 +16,7 @@ use crate::queues::{reports, routing, trimming};
 use crate::restore::job_queue;
 use crate::trials::{Trials, hash_tags, refusals};
 use crate::world::TICK;
-use crate::{fast_paths, final_checks, redundancy, values};
+use crate::{fast_paths, final_checks, redundancy, slow_clients, values};
 
 /// A node votes this long after it started.
 const VOTE_DELAY: Duration = Duration::from_secs(1);
@@ -64,6 +64,8 @@ pub(super) async fn run_final_checks(
             fast_paths::assumptions::check(shared.plan.spec).await.err().map(|error| format!("{error:#}")),
         ];
         shared.findings.borrow_mut().extend(found.into_iter().flatten());
+        let found = slow_clients::check(shared.plan.spec, &shared.down).await;
+        shared.findings.borrow_mut().extend(found);
     }
     run_planned_checks(shared).await?;
     for down in final_checks::minorities(&shared.plan.spec) {

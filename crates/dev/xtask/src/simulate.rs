@@ -125,7 +125,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 73] = [
+const MUTANTS: [(&str, &str, &str); 76] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -172,6 +172,9 @@ const MUTANTS: [(&str, &str, &str); 73] = [
     ("race-woken-pops", "1000002", "values"),
     ("skip-deferred-attempt", "1000002", "values"),
     ("attempt-for-gone-client", "1000002", "values"),
+    ("wait-for-sending-client", "1000002", "values"),
+    ("keep-slow-replies", "1000002", "values"),
+    ("pop-for-gone-client", "1000002", "values"),
     ("admit-full-receiver", "1000004", "values+goals+shared-files"),
     ("ack-behind-refusal", "1000002", "values+backups+relaxed"),
     ("accept-misplaced-script", "8", "scripts"),
