@@ -269,7 +269,12 @@ impl Replica {
     /// The answer arrives once a quorum has the part on disk and the machine has applied it, or once it is certain or likely that
     /// this will not happen, see [`ProposeError`].
     pub fn submit(&self, part: EncodedPart) -> oneshot::Receiver<Result<PartOutcome, ProposeError>> {
-        self.proposals.submit(part, *self.leadership.borrow())
+        let mut leadership = *self.leadership.borrow();
+        // It would hold the part until its quorum returns, when the client may long have left.
+        if self.election_clock.is_cut_off() && !self.has_quorum_contact() {
+            leadership = Leadership { leader: None, is_local_leader: false, ..leadership };
+        }
+        self.proposals.submit(part, leadership)
     }
 
     /// The parts that were submitted and have no outcome yet, or none if they have more commands or bytes than this.
