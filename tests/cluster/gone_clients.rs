@@ -84,3 +84,17 @@ fn a_client_that_closes_its_side_gets_its_pops_from_a_healthy_cluster() {
         assert!(!reply.is_error() && !reply.is_null(), "{reply:?}");
     }
 }
+
+#[test]
+fn a_worker_that_leaves_with_more_requests_than_the_node_reads_ahead_takes_no_job() {
+    let cluster = Cluster::start(1, 1);
+    let other = &mut cluster.connect(0);
+    let mut worker = cluster.connect(0);
+    let behind = format!("SET behind {}\r\n", "x".repeat(1000)).repeat(1100);
+    worker.send(format!("BLPOP list 0\r\n{behind}").as_bytes()).expect("sent");
+    cluster.wait_until("the worker waits", |it| it.metric(0, "rivermark_connections_blocked") == 1.0);
+    drop(worker);
+    cluster.wait_until("the worker is gone", |it| it.metric(0, "rivermark_connections_blocked") == 0.0);
+    run(other, "RPUSH list job");
+    assert_eq!(run(other, "EXISTS list list behind"), Reply::Integer(2));
+}

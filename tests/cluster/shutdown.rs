@@ -76,3 +76,25 @@ fn a_stopping_node_delivers_the_elements_that_it_has_popped() {
     let received: i64 = workers.into_iter().map(|worker| worker.join().expect("no error")).sum();
     assert_eq!(run(producer, "LLEN jobs"), Reply::Integer(pushed - received));
 }
+
+#[test]
+fn a_stopping_node_waits_until_a_slow_worker_has_received_its_elements() {
+    const ELEMENTS: i64 = 20;
+    let cluster = Cluster::start(3, 1);
+    let producer = &mut cluster.connect(0);
+    for _ in 0..ELEMENTS {
+        producer.command(&["RPUSH", "jobs", &"x".repeat(100_000)]).expect("a reply");
+    }
+    let mut worker = cluster.connect(1);
+    worker.send(&b"BLPOP jobs 0\r\n".repeat(ELEMENTS as usize)).expect("sent");
+    cluster.wait_until("all are popped", |_| run(producer, "LLEN jobs") == Reply::Integer(0));
+    cluster.signal(1, Signal::TERM);
+    let mut received = 0;
+    while let Ok(reply) = worker.reply() {
+        received += i64::from(reply.items().len() == 2);
+        std::thread::sleep(Duration::from_millis(50));
+        // A closed socket answers this with a reset, and discards the replies that it still holds.
+        let _ = worker.send(b"PING\r\n");
+    }
+    assert_eq!(received, ELEMENTS);
+}

@@ -65,7 +65,7 @@ use crate::execute::refused_adds::{self, RefusedAdds};
 use crate::execute::scripts::report;
 use crate::execute::task::{DispatchedRequest, Merged, Next, ReplyContext, Task};
 use crate::node::Node;
-use crate::process::linger::linger;
+use crate::process::linger::{linger, wait_for_delivery};
 
 /// A connection yields to other tasks after it has decoded this many requests, or done equivalent work on replies.
 const YIELD_BUDGET: usize = 1024;
@@ -224,8 +224,10 @@ impl Connection {
             tokio::spawn(close_wait::report_closed(Arc::clone(&self.node), consumers));
         }
         let socket = self.stream.finish();
-        if self.pipeline.close_mode() == CloseMode::Linger {
-            linger(socket).await;
+        match self.pipeline.close_mode() {
+            CloseMode::Linger => linger(socket).await,
+            CloseMode::Drain => wait_for_delivery(&*socket).await,
+            CloseMode::No | CloseMode::Now => {}
         }
     }
 
@@ -280,6 +282,17 @@ impl Connection {
         let wanted = self.interest();
         let mut wake_at =
             self.idle_deadline().into_iter().chain(self.slow_deadline()).chain(self.stall.next_probe()).min();
+        let is_reading = wanted.is_some_and(Interest::is_readable);
+        if !is_reading && !self.client.is_gone() && self.pipeline.close_mode() == CloseMode::No {
+            // The end of the input may be behind requests for which there is no room yet.
+            if self.stream.socket().is_closed_by_peer() {
+                if let end @ Event::End(_) = self.input_closed() {
+                    return self.pipeline.observe(end);
+                }
+            } else {
+                wake_at = wake_at.into_iter().chain([Instant::now() + slow_client::LEADER_WAIT / 4]).min();
+            }
+        }
         if self.client.is_gone() {
             wake_at = wake_at.into_iter().chain(self.cancel_if_given_up()).min();
         }

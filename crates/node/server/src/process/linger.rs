@@ -7,9 +7,14 @@
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::process::socket::Socket;
 
 const LINGER: Duration = Duration::from_secs(1);
+/// A client that reads slowly opens its receive window only now and then.
+const DELIVERY_STALL_MAX: Duration = Duration::from_secs(2);
+const DELIVERY_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const DISCARDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
@@ -28,4 +33,18 @@ pub async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
     };
     // Give up on a client that is still connected after the timeout.
     let _ = timeout(LINGER, drain).await;
+}
+
+/// Waits until all replies have reached the client, or it has taken none for a while. Once the socket is closed, the client's next
+/// request would cause a reset. This needs no action of the client, so an idle connection closes at once.
+pub async fn wait_for_delivery(socket: &dyn Socket) {
+    let mut undelivered = socket.undelivered_bytes();
+    let mut deadline = Instant::now() + DELIVERY_STALL_MAX;
+    while undelivered > 0 && Instant::now() < deadline && !socket.is_closed_by_peer() {
+        sleep(DELIVERY_CHECK_INTERVAL).await;
+        let before = std::mem::replace(&mut undelivered, socket.undelivered_bytes());
+        if undelivered < before {
+            deadline = Instant::now() + DELIVERY_STALL_MAX;
+        }
+    }
 }

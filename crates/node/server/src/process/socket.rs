@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use socket2::{Domain, SockRef, Socket as RawSocket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, Ready};
@@ -38,6 +39,16 @@ pub trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     fn keep_alive(&self, idle: Duration) -> io::Result<()>;
     /// The number that CLIENT LIST shows as `fd`.
     fn descriptor(&self) -> RawFd;
+
+    /// Whether the other side has closed the connection, even if what it sent before has not been read.
+    fn is_closed_by_peer(&self) -> bool {
+        false
+    }
+
+    /// How much of what was written has not reached the other side yet. Zero if the system does not tell.
+    fn undelivered_bytes(&self) -> usize {
+        0
+    }
 }
 
 pub type AnySocket = Box<dyn Socket>;
@@ -132,6 +143,19 @@ impl Socket for TcpStream {
 
     fn descriptor(&self) -> RawFd {
         self.as_raw_fd()
+    }
+
+    fn is_closed_by_peer(&self) -> bool {
+        matches!(self.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+    }
+
+    #[cfg(target_os = "linux")]
+    #[expect(unsafe_code, reason = "neither socket2 nor rustix has this ioctl")]
+    fn undelivered_bytes(&self) -> usize {
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: the descriptor is open, and the call writes one integer. If it fails, it writes nothing.
+        unsafe { libc::ioctl(self.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+        usize::try_from(bytes).unwrap_or(0)
     }
 }
 
