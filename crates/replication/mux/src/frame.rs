@@ -21,6 +21,8 @@ pub enum Method {
     Listen = 4,
     /// A node or router tells a node about its subscribers: it sends `SubscriberCounts` of `proto/peer`, and gets nothing.
     CountSubscribers = 5,
+    /// One `Probe` of `proto/raft`, which the server returns.
+    Probe = 6,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

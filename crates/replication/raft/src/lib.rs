@@ -43,6 +43,7 @@ pub use crate::node::admin_client::{AdminClient, AdminError, RecoveryError};
 pub use crate::node::bootstrap::discovery::rules::ClusterConflict;
 pub use crate::node::disk_space::DiskUsage;
 pub use crate::node::erasure::EraseError;
+pub use crate::node::leadership::failures::{Failure, Hold};
 pub use crate::node::offline::reader::{ApplyPayload, LogEnd, OfflineReader};
 pub use crate::node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, ScrubOptions};
 pub use crate::node::recovery::assessment::{RecoveryPlan, RecoveryRefusal};

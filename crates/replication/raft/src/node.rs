@@ -62,6 +62,7 @@ use self::hosted::HostedReplicas;
 use self::hosting::HostingController;
 use self::leadership::balance::LeaderBalancer;
 use self::leadership::election_monitor::ElectionMonitor;
+use self::leadership::failures::{Failure, Hold};
 use self::leadership::fast_failover::FastFailover;
 use self::leadership::quorum_loss::why_leaderless;
 use self::leadership::stall_monitor::{StallMonitor, describe_operation};
@@ -69,6 +70,7 @@ use self::leadership::transfer::transfer_all;
 use self::lifetime::Lifetime;
 use self::metadata::MetadataProposer;
 use self::options::{InitialCluster, NodeOptions, Role};
+use self::peers::probes::{self, Probes};
 use self::peers::topology_cache::TopologyCache;
 use self::peers::watch::{PeerWatchTasks, PeerWatcher};
 use self::reconcile::Reconciler;
@@ -123,6 +125,7 @@ pub struct RaftNode {
     move_throttle: Arc<MoveThrottle>,
     clocks: Arc<Clocks>,
     peers: Arc<Peers>,
+    probes: Arc<Probes>,
     view: Arc<ClusterView>,
     directory: Arc<DataDirectory>,
     hosted: Arc<HostedReplicas>,
@@ -215,6 +218,7 @@ impl RaftNode {
             discovery: Arc::new(discovery),
             ticker: Ticker::new(timing.heartbeat_ms, Instant::now(), options.clock.now()),
             clocks: Arc::new(Clocks::new(Arc::clone(&options.clock))),
+            probes: Arc::new(Probes::new(Arc::clone(&peers), Arc::clone(&view))),
             peers,
             view,
             directory,
@@ -355,7 +359,8 @@ impl RaftNode {
     pub fn mux_routes(&self) -> mux::Routes {
         let lookup = self.replica_lookup();
         let append = move |requests| std::future::ready(Ok(handle_appends(lookup.clone(), requests)));
-        mux::Routes::default().with(mux::Method::Append, append)
+        let probe = |requests| std::future::ready(Ok(probes::answer(requests)));
+        mux::Routes::default().with(mux::Method::Append, append).with(mux::Method::Probe, probe)
     }
 
     /// Returns this crate's gRPC services, which the server serves on the RPC port.
@@ -527,10 +532,20 @@ impl RaftNode {
         self.ticker.ticks(every)
     }
 
-    /// Avoids leadership for the next minute, if other nodes can lead. Returns false if the node was already avoiding
-    /// it.
-    pub fn avoid_leadership(&self) -> bool {
-        self.lifetime.avoid_leadership()
+    /// Records that the node's machine is too slow or too full to lead well.
+    pub fn note_overload(&self) {
+        self.view.failures.lock().note(Failure::Overloaded, Instant::now());
+    }
+
+    /// Why and for how long other nodes are preferred as leaders, if they are.
+    pub fn leadership_hold(&self) -> Option<Hold> {
+        self.view.failures.lock().hold(Instant::now())
+    }
+
+    /// Tests whether commands get through to a leader, because some client's node has had no answer from it. The leader hands over if
+    /// a majority finds that they do not.
+    pub fn probe_leader(&self, leader: NodeId) {
+        self.probes.request(leader);
     }
 
     /// Returns the longest sync of the log since the last call, or zero if there was none.
@@ -598,15 +613,16 @@ impl RaftNode {
 
     /// Describes the operation that this node's disk has not completed for seconds, if there is one.
     pub fn disk_stall(&self) -> Option<String> {
-        let hangs = self.directory.info.borrow().stalls.disk.current >= STALL_REPORTED_AFTER;
+        let hangs = self.directory.info.borrow().condition.stalls.disk.current >= STALL_REPORTED_AFTER;
         if hangs { self.directory.disk.oldest().as_ref().map(describe_operation) } else { None }
     }
 
     /// The shards whose leaders, on any node, have had work and have applied none for seconds.
     pub fn stalled_shards(&self) -> Vec<ShardId> {
-        let mut nodes = self.view.peers.stalls();
-        nodes.insert(self.node_id(), self.directory.info.borrow().stalls.clone());
-        let replicas = nodes.iter().flat_map(|(node, of)| of.shards.iter().map(|stall| (*node, stall)));
+        let mut nodes = self.view.peers.conditions();
+        nodes.insert(self.node_id(), self.directory.info.borrow().condition.clone());
+        let replicas =
+            nodes.iter().flat_map(|(node, of)| of.stalls.shards.iter().map(|stall| (*node, stall)));
         let stalled = replicas.filter(|(node, (shard, stall))| {
             stall.current >= STALL_REPORTED_AFTER && self.leader_of(**shard) == Some(*node)
         });
@@ -821,25 +837,27 @@ impl RaftNode {
             node: self.options.node_id,
             view: Arc::clone(&self.view),
             hosted: Arc::clone(&self.hosted),
-            info: self.directory.info.clone(),
-            clocks: Arc::clone(&self.clocks),
-            peers: Arc::clone(&self.peers),
+            info: self.directory.info.subscribe(),
             lifetime: Arc::clone(&self.lifetime),
         }
     }
 
     fn election_monitor(&self) -> ElectionMonitor {
         ElectionMonitor {
+            node: self.options.node_id,
             ticker: self.ticker,
             timing: self.options.timing,
             hosted: Arc::clone(&self.hosted),
-            leaders: Arc::clone(&self.view.leaders),
+            view: Arc::clone(&self.view),
+            peers: Arc::clone(&self.peers),
+            clocks: Arc::clone(&self.clocks),
+            info: self.directory.info.clone(),
             stalls: StallMonitor {
                 tick: std::time::Duration::from_millis(self.options.timing.heartbeat_ms),
                 disk: Arc::clone(&self.directory.disk),
                 disk_timer: Default::default(),
                 view: Arc::clone(&self.view),
-                info: self.directory.info.clone(),
+                probes: Arc::clone(&self.probes),
                 stalled_ms: Arc::clone(&self.stalled_ms),
             },
             stopping: self.lifetime.stopping(),

@@ -363,7 +363,10 @@ impl LeaderEndpoint for ShardHost {
     }
 
     fn find_leader(&self, shard: ShardId) -> BoxFuture<'static, Option<NodeId>> {
-        let leader = self.node.get().and_then(Weak::upgrade).and_then(|node| node.leader_of(shard));
+        let leader = self.node.get().and_then(Weak::upgrade).and_then(|node| {
+            // The caller asks because the leader does not answer it.
+            node.leader_of(shard).inspect(|leader| node.probe_leader(*leader))
+        });
         Box::pin(std::future::ready(leader))
     }
 }

@@ -161,6 +161,14 @@ pub enum Mutant {
     KeepSlowReplies,
     /// A pop is sent after an outage although its client has closed the connection.
     PopForGoneClient,
+    /// A leader keeps its shard although the others cannot forward to it.
+    LeadWhileUnreachable,
+    /// A leader keeps its shard although its log does not reach followers with idle disks.
+    LeadWithoutCommits,
+    /// A node that has failed repeatedly is passed over no longer than after its first failure.
+    ForgetFailures,
+    /// Refusals and long waits of clients are no findings.
+    HideUnservedClients,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

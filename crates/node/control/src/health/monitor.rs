@@ -13,7 +13,7 @@ use rivermark_cluster::planner::{self, Absences, Plan};
 use rivermark_cluster::{Adoption, Topology};
 use rivermark_config::{Config, GoalFile, Role};
 use rivermark_inspect::status::{ClusterStatus, Finding};
-use rivermark_raft::{ReplicaStatus, TIME_AHEAD_MAX_MS, offload};
+use rivermark_raft::{Failure, ReplicaStatus, TIME_AHEAD_MAX_MS, offload};
 use rivermark_server::clients::Clients;
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::cluster::health::{ClusterHealth, HealthSummary};
@@ -123,14 +123,15 @@ impl HealthMonitor {
             }
             let since = std::mem::replace(&mut sampled_at, Instant::now());
             self.sample_load(sampled_at - since);
-            if let Some(reason) =
-                pressure_findings(&self.cluster_status().await, self.cluster.id().get()).first()
-                && self.cluster.raft.avoid_leadership()
-            {
-                tracing::warn!(target: LOG_TARGET,
-                    "{}, so it is transferring leadership to other nodes where possible",
-                    reason.what
-                );
+            let pressure = pressure_findings(&self.cluster_status().await, self.cluster.id().get());
+            if let Some(reason) = pressure.first() {
+                if self.cluster.raft.leadership_hold().is_none_or(|hold| hold.last != Failure::Overloaded) {
+                    tracing::warn!(target: LOG_TARGET,
+                        "{}, so it is transferring leadership to other nodes where possible",
+                        reason.what
+                    );
+                }
+                self.cluster.raft.note_overload();
             }
         }
     }

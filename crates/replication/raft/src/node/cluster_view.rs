@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use rivermark_cluster::Topology;
 use rivermark_store::ClusterId;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{SetOnce, watch};
 
+use crate::node::leadership::failures::FailureRecord;
 use crate::node::leadership::leaders::Leaders;
 use crate::node::peers::node_info::version_too_old_error;
 use crate::node::peers::states::PeerStates;
@@ -26,6 +28,8 @@ pub(crate) struct ClusterView {
     caught_up: SetOnce<()>,
     pub(crate) leaders: Arc<Leaders>,
     pub(crate) peers: PeerStates,
+    /// This node's own.
+    pub(crate) failures: Mutex<FailureRecord>,
     pub(crate) exchange: TopologyExchange,
 }
 
@@ -41,6 +45,7 @@ impl ClusterView {
             caught_up: SetOnce::new(),
             leaders: Arc::new(Leaders::new(own)),
             peers: PeerStates::default(),
+            failures: Mutex::default(),
             exchange: TopologyExchange::default(),
         }
     }

@@ -59,7 +59,7 @@ pub(crate) struct DataDirectory {
     pub(crate) lineages: Arc<Lineages>,
     pub(crate) cache: Option<Arc<Cache>>,
     topology_cache: Option<Arc<TopologyCache>>,
-    /// The info that this node reports to its peers. Everything but `avoids_leadership` and `stalls` is derived from the
+    /// The info that this node reports to its peers. Everything but `condition` is derived from the
     /// directory, and is updated here.
     pub(crate) info: watch::Sender<NodeInfo>,
 }
@@ -321,11 +321,7 @@ impl DataDirectory {
             info(&self.identity.lock(), &numbers, self.log.as_ref(), protocol_version)
         };
         self.info.send_if_modified(|reported| {
-            let info = NodeInfo {
-                avoids_leadership: reported.avoids_leadership,
-                stalls: reported.stalls.clone(),
-                ..info
-            };
+            let info = NodeInfo { condition: reported.condition.clone(), ..info };
             let has_changed = *reported != info;
             *reported = info;
             has_changed

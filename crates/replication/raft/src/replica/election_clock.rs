@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_types::Term;
+use tokio::time::Instant;
 
 /// After this many ticks without a majority, a leader counts as cut off.
 const NO_QUORUM_TICKS_MAX: u32 = 5;
@@ -19,8 +21,25 @@ pub(crate) enum Suspension {
     Draining,
     /// It is about to be removed and rebuilt.
     Rebuilding,
-    /// It lets the others campaign first.
-    Stalled,
+    /// It is stalled, or its node has failed recently, so it lets the others campaign first.
+    Unfit,
+}
+
+/// A tick at which a replica led, or had heard from its leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Contact {
+    pub(crate) at: Instant,
+    pub(crate) term: Term,
+    pub(crate) leads: bool,
+}
+
+/// What has happened to a replica between two contacts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lapse {
+    /// The others have elected a new leader without being asked to.
+    Deposed,
+    /// It has not heard from a leader that the others have kept. As the leader, it would have been deposed.
+    Absent,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +52,7 @@ pub(crate) struct ElectionClock {
     no_quorum_ticks: AtomicU32,
     /// The last term in which this replica began a leadership transfer, and the number of ticks since.
     transfer: Mutex<Option<(Term, u32)>>,
+    last_contact: Mutex<Option<Contact>>,
     pub(crate) suspensions: Mutex<BTreeSet<Suspension>>,
     /// Locked while the leader steps down, which takes as long as its log needs to store a vote.
     pub(crate) stepping_down: tokio::sync::Mutex<()>,
@@ -50,6 +70,17 @@ impl ElectionClock {
         let ticks = if is_silent { self.silent_ticks.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
         self.silent_ticks.store(ticks, Ordering::Relaxed);
         ticks
+    }
+
+    pub(crate) fn note_contact(&self, contact: Contact, election_timeout: Duration) -> Option<Lapse> {
+        let last = self.last_contact.lock().replace(contact)?;
+        if contact.leads {
+            None
+        } else if last.leads {
+            (!self.is_transferring(last.term)).then_some(Lapse::Deposed)
+        } else {
+            (last.term == contact.term && contact.at - last.at >= election_timeout).then_some(Lapse::Absent)
+        }
     }
 
     /// Whether this is a leader that has lost its quorum, and so cannot know whether another one has been elected. A
@@ -121,6 +152,25 @@ mod tests {
         });
         assert_eq!(attempts, [false, false, true]);
         assert!(!clock.has_transfer_failed(Term::new(5), 2));
+    }
+
+    #[test]
+    fn a_replica_is_blamed_only_for_what_the_others_did_not_share() {
+        let clock = ElectionClock::default();
+        let start = Instant::now();
+        clock.note_transfer(Term::new(5));
+        for (case, second, term, leads, expected) in [
+            ("it starts", 0, 1, true, None),
+            ("it loses an election", 1, 2, false, Some(Lapse::Deposed)),
+            ("it follows", 2, 2, false, None),
+            ("it is frozen", 5, 2, false, Some(Lapse::Absent)),
+            ("its leader has died", 9, 3, false, None),
+            ("it wins", 12, 5, true, None),
+            ("it transfers its leadership", 13, 6, false, None),
+        ] {
+            let contact = Contact { at: start + Duration::from_secs(second), term: Term::new(term), leads };
+            assert_eq!(clock.note_contact(contact, Duration::from_secs(2)), expected, "{case}");
+        }
     }
 
     #[test]

@@ -5,8 +5,8 @@
 //! the survivors compare their last log ids, and the one with the longest log campaigns immediately. Its vote request
 //! is marked as a leadership transfer, so that voters grant it although the lease has not expired.
 //!
-//! Of two replicas with equal logs, one that is stalled leaves the campaign to one that is not. If that one fails, the election
-//! timeout follows.
+//! Of two replicas with equal logs, one that is stalled or has failed recently leaves the campaign to the fitter one. If that one
+//! fails, the election timeout follows.
 //!
 //! A learner campaigns only if no voter can win. That happens if a leader died after sending its first log entry to
 //! that learner alone, and the voter that would win needs the learner's vote, because the membership was changing, but
@@ -30,9 +30,8 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use crate::node::hosted::HostedReplicas;
-use crate::node::leadership::handover::HANDOVER_AFTER;
 use crate::node::lifetime::Lifetime;
-use crate::node::peers::node_info::{NodeInfo, NodeStalls};
+use crate::node::peers::node_info::{Condition, Fitness, NodeInfo};
 use crate::replica::membership::members::is_majority;
 use crate::replica::{Replica, convert};
 use crate::type_config::{LogId, TypeConfig, Vote};
@@ -66,28 +65,26 @@ pub(crate) struct FastFailover {
 
 impl FastFailover {
     /// Starts an election in each shard that was led by node `gone`, whose process has exited. `peers` are the reachable ones.
-    pub(crate) fn on_peer_exit(&self, gone: NodeId, peers: &BTreeMap<NodeId, NodeStalls>) {
+    pub(crate) fn on_peer_exit(&self, gone: NodeId, peers: &BTreeMap<NodeId, Condition>) {
         if self.lease_reads {
             return;
         }
-        let own = self.info.borrow().stalls.clone();
+        let own = self.info.borrow().condition.clone();
         for replica in self.hosted.all() {
             if replica.leadership().borrow().leader == Some(gone) {
-                let nodes =
-                    peers.iter().map(|(node, stalls)| (*node, stalls)).chain([(replica.id.node(), &own)]);
-                let healthy = nodes.filter(|(_, stalls)| stalls.current(replica.shard) < HANDOVER_AFTER);
-                let healthy = healthy.map(|(node, _)| node).collect();
-                spawn(campaign_if_first(replica, gone, healthy, Arc::clone(&self.lifetime)));
+                let nodes = peers.iter().map(|(node, of)| (*node, of)).chain([(replica.id.node(), &own)]);
+                let fitness = nodes.map(|(node, of)| (node, of.fitness(replica.shard))).collect();
+                spawn(campaign_if_first(replica, gone, fitness, Arc::clone(&self.lifetime)));
             }
         }
     }
 }
 
-/// Campaigns unless a better candidate does so first. `healthy` are the reachable nodes on which the shard is not stalled.
+/// Campaigns unless a better candidate does so first. `fitness` has the reachable nodes.
 async fn campaign_if_first(
     replica: Arc<Replica>,
     gone: NodeId,
-    healthy: BTreeSet<NodeId>,
+    fitness: BTreeMap<NodeId, Fitness>,
     lifetime: Arc<Lifetime>,
 ) {
     let mut others = replica.voter_ids();
@@ -101,12 +98,12 @@ async fn campaign_if_first(
     if replica.network.check_watermark(None).is_err() {
         return;
     }
-    let candidate =
-        |id: ReplicaId, last_log_id| Candidate { last_log_id, is_healthy: healthy.contains(&id.node()), id };
+    let fitness_of = |id: ReplicaId| fitness.get(&id.node()).copied().unwrap_or(Fitness::Stalled);
+    let candidate = |id: ReplicaId, last_log_id| Candidate { last_log_id, fitness: fitness_of(id), id };
     let answered: Vec<_> =
         answers.iter().map(|(other, answer)| candidate(*other, answer.last_log_id)).collect();
-    let healthy_others = others.iter().filter(|other| healthy.contains(&other.node())).count();
-    let Some(ahead) = rank(candidate(replica.id, own.last_log_id), &answered, healthy_others) else { return };
+    let fitter = others.iter().filter(|other| fitness_of(**other) > fitness_of(replica.id)).count();
+    let Some(ahead) = rank(candidate(replica.id, own.last_log_id), &answered, fitter) else { return };
     let mut leadership = replica.leadership();
     let settled = leadership.wait_for(|leadership| leadership.leader != Some(gone));
     if tokio::time::timeout(CANDIDATE_STAGGER * ahead, settled).await.is_ok() {
@@ -120,16 +117,16 @@ async fn campaign_if_first(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     last_log_id: Option<LogId>,
-    is_healthy: bool,
+    fitness: Fitness,
     id: ReplicaId,
 }
 
-/// Returns how many of those that have answered should campaign before `own`, or `None` if it is stalled and a healthy voter may win.
-/// `healthy_others` also counts the voters that have not answered.
-fn rank(own: Candidate, answered: &[Candidate], healthy_others: usize) -> Option<u32> {
-    let healthy_behind =
-        answered.iter().filter(|other| other.is_healthy && other.last_log_id < own.last_log_id);
-    if !own.is_healthy && healthy_behind.count() < healthy_others {
+/// Returns how many of those that have answered should campaign before `own`, or `None` if a fitter voter may win. `fitter` also
+/// counts the voters that have not answered.
+fn rank(own: Candidate, answered: &[Candidate], fitter: usize) -> Option<u32> {
+    let fitter_behind =
+        answered.iter().filter(|other| other.fitness > own.fitness && other.last_log_id < own.last_log_id);
+    if fitter_behind.count() < fitter {
         return None;
     }
     let ahead = answered.iter().filter(|other| **other > own).count();
@@ -217,25 +214,28 @@ mod tests {
     use crate::type_config::LeaderId;
 
     #[test]
-    fn a_stalled_replica_campaigns_only_if_no_healthy_one_can_win() {
-        let candidate = |id: u64, index, is_healthy| Candidate {
+    fn a_replica_campaigns_only_if_no_fitter_one_can_win() {
+        let candidate = |id: u64, index, fitness| Candidate {
             last_log_id: Some(LogId { leader_id: LeaderId { term: 1, node_id: 9.into() }, index }),
-            is_healthy,
+            fitness,
             id: id.into(),
         };
-        let healthy = |id, index| candidate(id, index, true);
-        let stalled = |id, index| candidate(id, index, false);
-        for (case, own, answered, healthy_others, expected) in [
-            ("the greater id goes first", healthy(1, 7), vec![healthy(2, 7)], 1, Some(1)),
-            ("the longer log goes first", healthy(1, 8), vec![healthy(2, 7)], 1, Some(0)),
+        let healthy = |id, index| candidate(id, index, Fitness::Fit);
+        let failed = |id, index| candidate(id, index, Fitness::PassedOver);
+        let stalled = |id, index| candidate(id, index, Fitness::Stalled);
+        for (case, own, answered, fitter, expected) in [
+            ("the greater id goes first", healthy(1, 7), vec![healthy(2, 7)], 0, Some(1)),
+            ("the longer log goes first", healthy(1, 8), vec![healthy(2, 7)], 0, Some(0)),
             ("a stalled equal is passed over", healthy(1, 7), vec![stalled(2, 7)], 0, Some(0)),
             ("and does not campaign", stalled(2, 7), vec![healthy(1, 7)], 1, None),
             ("even if the healthy one answers late", stalled(2, 7), vec![], 1, None),
             ("only the stalled one can win", stalled(1, 8), vec![healthy(2, 7)], 1, Some(0)),
             ("so the healthy one waits", healthy(2, 7), vec![stalled(1, 8)], 0, Some(1)),
+            ("one that has failed does not campaign", failed(2, 7), vec![healthy(1, 7)], 1, None),
+            ("but it goes before a stalled one", failed(1, 7), vec![stalled(2, 7)], 0, Some(0)),
             ("all are stalled", stalled(2, 7), vec![stalled(1, 7)], 0, Some(0)),
         ] {
-            assert_eq!(rank(own, &answered, healthy_others), expected, "{case}");
+            assert_eq!(rank(own, &answered, fitter), expected, "{case}");
         }
     }
 

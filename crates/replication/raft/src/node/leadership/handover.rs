@@ -1,12 +1,14 @@
-//! Decides when a stalled leader hands over. It does so only to a replica that is clearly faster, so leaders stay where they are
-//! if a log entry takes long everywhere, or if all disks are slow.
+//! Decides when a leader that does not serve its shard hands over. It does so only if others would clearly do better, so leaders
+//! stay where they are if a log entry takes long everywhere, or if all disks or the whole network are slow.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::NodeId;
 
-use crate::node::peers::node_info::NodeStalls;
+use crate::node::peers::node_info::Condition;
+use crate::node::peers::probes::Path;
 use crate::replica::Replica;
 use crate::replica::status::stall::{STALL_REPORTED_AFTER, Stall, Work};
 
@@ -14,6 +16,8 @@ use crate::replica::status::stall::{STALL_REPORTED_AFTER, Stall, Work};
 pub(crate) const HANDOVER_AFTER: Duration = Duration::from_millis(1500);
 /// A write-out whose operations return sooner than this is busy rather than stuck.
 const HUNG_OPERATION: Duration = Duration::from_secs(1);
+/// A path on which a probe is fast carries at least this much, because the probe takes turns with the log's chunks.
+const FAST_PATH_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// A new leader commits its first entry, and gets the commands that have waited, within this time.
 const TAKEOVER: Duration = Duration::from_secs(1);
@@ -27,23 +31,58 @@ pub(crate) fn writers_wait(stalled_for: Duration, led_for: Duration, followers: 
 }
 
 /// A reachable voter other than the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Follower {
     // In the order of their weight in the choice of a successor.
+    pub(crate) is_passed_over: bool,
     pub(crate) replica: Stall,
     pub(crate) disk: Stall,
     pub(crate) node: NodeId,
+    /// Whether it cannot forward commands to the leader.
+    pub(crate) misses_leader: bool,
+    /// Whether it could not get a majority without the leader.
+    pub(crate) misses_majority: bool,
+    /// From the leader to it.
+    pub(crate) path: Path,
 }
 
 /// The other voters of a shard that are among the reachable `peers`, the best successor first.
-pub(crate) fn followers(replica: &Replica, peers: &BTreeMap<NodeId, NodeStalls>) -> Vec<Follower> {
-    let follower = |node| {
-        let stalls = peers.get(&node)?;
-        Some(Follower { replica: stalls.of_shard(replica.shard), disk: stalls.disk, node })
+pub(crate) fn followers(replica: &Replica, peers: &BTreeMap<NodeId, Condition>) -> Vec<Follower> {
+    let voters = replica.voters();
+    let own = replica.id.node();
+    let follower = |node: &NodeId| {
+        let peer = peers.get(node)?;
+        let reached = voters.iter().filter(|voter| **voter != own && !peer.unreachable.contains(voter));
+        Some(Follower {
+            is_passed_over: peer.avoids_leadership,
+            replica: peer.stalls.of_shard(replica.shard),
+            disk: peer.stalls.disk,
+            node: *node,
+            misses_leader: peer.unreachable.contains(&own),
+            misses_majority: reached.count() <= voters.len() / 2,
+            path: Path::Unknown,
+        })
     };
-    let mut followers: Vec<_> = replica.voters().into_iter().filter_map(follower).collect();
+    let mut followers: Vec<_> = voters.iter().filter_map(follower).collect();
     followers.sort_unstable();
     followers
+}
+
+/// Whether a majority cannot forward commands to the leader, and could elect another.
+pub(crate) fn is_unreachable(followers: &[Follower], voters: usize) -> bool {
+    followers.iter().filter(|follower| follower.misses_leader).count() > voters / 2
+        && followers.iter().any(|follower| !follower.misses_majority)
+        && !mutants::is_on(Mutant::LeadWhileUnreachable)
+}
+
+/// What a leader does that has been unreachable for this long. It waits at first, because peers take a second to connect to a node
+/// that has just started. `followers` are sorted.
+pub(crate) fn decide_unreachable(unreachable_for: Duration, followers: &[Follower]) -> Option<Handover> {
+    if unreachable_for >= 2 * HANDOVER_AFTER {
+        return Some(Handover::StepDown);
+    }
+    let targets = followers.iter().filter(|follower| !follower.misses_majority).map(|follower| follower.node);
+    (unreachable_for >= HANDOVER_AFTER).then(|| Handover::Transfer(targets.collect()))
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -61,6 +100,8 @@ pub(crate) struct StalledLeader {
     pub(crate) disk_wait: Duration,
     /// How many its shard has.
     pub(crate) voters: usize,
+    /// The size of the log entries that it has not applied.
+    pub(crate) backlog_bytes: u64,
 }
 
 impl StalledLeader {
@@ -69,18 +110,19 @@ impl StalledLeader {
     pub(crate) fn on_hung_disk(voters: usize) -> Self {
         let stalled_for = STALL_REPORTED_AFTER;
         let disk_wait = STALL_REPORTED_AFTER;
-        Self { work: Work::Apply, stalled_for, disk_wait, voters }
+        Self { work: Work::Apply, stalled_for, disk_wait, voters, backlog_bytes: 0 }
     }
 
     /// `followers` are sorted.
     pub(crate) fn decide(&self, followers: &[Follower]) -> Option<Handover> {
-        let Self { work, stalled_for, disk_wait, voters } = *self;
+        let Self { work, stalled_for, disk_wait, voters, .. } = *self;
         match work {
             _ if stalled_for < HANDOVER_AFTER => None,
             Work::Commit => {
                 let own = stalled_for.min(disk_wait);
                 let faster = followers.iter().filter(|follower| follower.disk.recent * 2 <= own).count();
-                (own >= HANDOVER_AFTER && faster > voters / 2).then_some(Handover::StepDown)
+                let has_slow_disk = own >= HANDOVER_AFTER && faster > voters / 2;
+                (has_slow_disk || self.fails_to_replicate(followers)).then_some(Handover::StepDown)
             }
             // Producers are faster than the disk, and the next leader would have to hold them back too.
             Work::WriteOut if disk_wait < HUNG_OPERATION && stalled_for < STALL_REPORTED_AFTER => None,
@@ -94,6 +136,23 @@ impl StalledLeader {
             }
         }
     }
+
+    /// Whether a majority could store the log and does not get it, for any reason but a slow network.
+    fn fails_to_replicate(&self, followers: &[Follower]) -> bool {
+        let sending = Duration::from_secs(self.backlog_bytes / FAST_PATH_BYTES_PER_SECOND);
+        let is_starved = |follower: &&Follower| match follower.path {
+            _ if follower.disk.recent * 2 > self.stalled_for.min(HANDOVER_AFTER) => false,
+            Path::Broken => true,
+            // A follower that lags may refuse entries.
+            Path::Fast => {
+                follower.replica == Stall::default() && self.stalled_for >= STALL_REPORTED_AFTER + sending
+            }
+            Path::Unknown => false,
+        };
+        followers.iter().filter(is_starved).count() > self.voters / 2
+            && followers.iter().any(|follower| !follower.misses_majority)
+            && !mutants::is_on(Mutant::LeadWithoutCommits)
+    }
 }
 
 #[cfg(test)]
@@ -104,7 +163,7 @@ mod tests {
     fn a_handover_does_not_restart_the_wait_of_writers() {
         let wait = |stalled_ms, led_ms, recent_ms| {
             let replica = Stall { recent: Duration::from_millis(recent_ms), ..Stall::default() };
-            let before = [Follower { replica, disk: Stall::default(), node: NodeId::new(2) }];
+            let before = [Follower { replica, ..Follower::default() }];
             writers_wait(Duration::from_millis(stalled_ms), Duration::from_millis(led_ms), &before)
                 .as_millis()
         };
@@ -118,8 +177,14 @@ mod tests {
 
     fn decide(work: Work, stalled_ms: u64, disk_ms: u64, followers: &[Stalls]) -> Option<Handover> {
         let ms = Duration::from_millis;
-        StalledLeader { work, stalled_for: ms(stalled_ms), disk_wait: ms(disk_ms), voters: 3 }
-            .decide(&sorted(followers))
+        StalledLeader {
+            work,
+            stalled_for: ms(stalled_ms),
+            disk_wait: ms(disk_ms),
+            voters: 3,
+            backlog_bytes: 0,
+        }
+        .decide(&sorted(followers))
     }
 
     fn sorted(followers: &[Stalls]) -> Vec<Follower> {
@@ -128,6 +193,7 @@ mod tests {
             replica: Stall { current: ms(stalls[0]), recent: ms(stalls[1]) },
             disk: Stall { current: ms(stalls[2]), recent: ms(stalls[3]) },
             node: NodeId::new(node),
+            ..Follower::default()
         };
         let mut followers: Vec<_> = (2..).zip(followers).map(follower).collect();
         followers.sort_unstable();
@@ -175,11 +241,57 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_quorum_steps_down_only_if_its_own_disk_is_the_slow_one() {
+    fn a_leader_without_a_quorum_steps_down_if_its_own_disk_is_the_slow_one() {
         let slow = [0, 0, 1250, 1250];
         assert_eq!(decide(Work::Commit, 1500, 1500, &[FAST, FAST]), Some(Handover::StepDown));
         assert_eq!(decide(Work::Commit, 9000, 100, &[FAST, FAST]), None, "its disk works");
         assert_eq!(decide(Work::Commit, 1500, 9000, &[slow, slow]), None, "all disks are slow");
         assert_eq!(decide(Work::Commit, 9000, 9000, &[FAST]), None, "the others are no majority");
+    }
+
+    #[test]
+    fn a_leader_whose_log_does_not_reach_idle_followers_steps_down_unless_the_network_is_slow() {
+        use Path::{Broken, Fast, Unknown};
+        let slow_disk = [0, 0, 1000, 1000];
+        let lagging = [0, 2000, 0, 0];
+        for (case, stalled_s, backlog_mib, paths, stalls, steps_down) in [
+            ("large packets are lost", 3, 8, [Broken, Broken], FAST, true),
+            ("on one path", 60, 0, [Broken, Unknown], FAST, false),
+            ("the network is slow", 600, 0, [Unknown, Unknown], FAST, false),
+            ("the cause is unknown", 5, 0, [Fast, Fast], FAST, true),
+            ("too early", 4, 0, [Fast, Fast], FAST, false),
+            ("a large entry is on its way", 20, 16, [Fast, Fast], FAST, false),
+            ("their disks are busy", 60, 0, [Fast, Broken], slow_disk, false),
+            ("they are overloaded", 60, 0, [Fast, Fast], lagging, false),
+        ] {
+            let mut followers = sorted(&[stalls, stalls]);
+            for (follower, path) in followers.iter_mut().zip(paths) {
+                follower.path = path;
+            }
+            let leader = StalledLeader {
+                work: Work::Commit,
+                stalled_for: Duration::from_secs(stalled_s),
+                disk_wait: Duration::ZERO,
+                voters: 3,
+                backlog_bytes: backlog_mib << 20,
+            };
+            assert_eq!(leader.decide(&followers), steps_down.then_some(Handover::StepDown), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_leader_hands_over_if_a_majority_cannot_forward_to_it_and_can_elect_another() {
+        let follower = |node, misses_leader, misses_majority| Follower {
+            node: NodeId::new(node),
+            misses_leader,
+            misses_majority,
+            ..Follower::default()
+        };
+        let both = [follower(2, true, true), follower(3, true, false)];
+        assert!(is_unreachable(&both, 3) && !is_unreachable(&both, 5));
+        assert!(!is_unreachable(&[follower(2, true, false), follower(3, false, false)], 3));
+        assert!(!is_unreachable(&[follower(2, true, true), follower(3, true, true)], 3));
+        let after = |ms| decide_unreachable(Duration::from_millis(ms), &both);
+        assert_eq!([1400, 1500, 3000].map(after), [None, to(&[3]), Some(Handover::StepDown)]);
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod election_monitor;
+pub(crate) mod failures;
 pub(crate) mod fast_failover;
 pub(crate) mod handover;
 pub(crate) mod leaders;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
+use rivermark_cluster::Topology;
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft::raft_client::RaftClient;
 use tonic::Code;
@@ -35,6 +36,12 @@ fn loss(voters: &[BTreeSet<ReplicaId>], gone: &BTreeSet<ReplicaId>) -> Option<St
     Some(format!(
         "a majority of its replicas is lost for good, those on nodes {nodes}: it refuses every command"
     ))
+}
+
+/// Whether a replica that is missing has been lost. While a shard is created or removed, its replicas come and go one by one.
+fn can_lose_replicas(topology: &Topology, shard: ShardId, has_had_leader: bool) -> bool {
+    let is_created = has_had_leader || topology.shard(shard).is_some_and(|shard| shard.is_bootstrapped);
+    is_created && !topology.is_shard_removed(shard)
 }
 
 /// Explains why a shard placed on these nodes is unavailable, as seen from node `own`, which can reach the nodes in
@@ -63,7 +70,7 @@ pub(crate) fn why_leaderless(
 }
 
 /// Asks the nodes of all voters whether they still have these replicas.
-pub(crate) async fn check_quorum_loss(replica: Arc<Replica>) {
+pub(crate) async fn check_quorum_loss(replica: Arc<Replica>, view: Arc<ClusterView>) {
     let (members, _) = replica.members();
     let voters: BTreeSet<ReplicaId> = members.voters.iter().flatten().copied().collect();
     let others = voters.into_iter().filter(|voter| *voter != replica.id);
@@ -72,7 +79,10 @@ pub(crate) async fn check_quorum_loss(replica: Arc<Replica>) {
         async move { is_gone(replica, voter).await.then_some(voter) }
     });
     let gone = join_all(probes).await.into_iter().flatten().collect();
-    let found = loss(&members.voters, &gone);
+    // The first log entry is the initial membership, which each replica writes by itself.
+    let has_had_leader = replica.raft.metrics().borrow_watched().last_log_index > Some(0);
+    let found = loss(&members.voters, &gone)
+        .filter(|_| can_lose_replicas(&view.topology(), replica.shard, has_had_leader));
     let mut known = replica.lost_majority.lock();
     if let Some(loss) = found.as_ref().filter(|found| known.as_ref() != Some(found)) {
         tracing::error!(shard = %replica.shard(), loss, "the shard has permanently lost its quorum");

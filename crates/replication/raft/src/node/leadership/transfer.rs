@@ -43,7 +43,7 @@ pub(crate) async fn transfer_one(replica: &Replica, peers: &PeerStates, deadline
         if Instant::now() >= deadline {
             return false;
         }
-        let followers = followers(replica, &peers.stalls());
+        let followers = followers(replica, &peers.conditions());
         let mut candidates = followers.into_iter().map(|follower| follower.node);
         let Some(candidate) = candidates.find(|node| !tried.contains(node)) else {
             tried.clear();

@@ -1,11 +1,12 @@
 //! The information that nodes exchange about themselves and their data directories.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::raft as wire;
 
+use crate::node::leadership::handover::HANDOVER_AFTER;
 use crate::replica::status::stall::Stall;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,9 +20,39 @@ pub(crate) struct NodeInfo {
     pub(crate) initial_directories: Vec<u64>,
     /// The greatest protocol version that the node supports; zero for the first release, which does not report one.
     pub(crate) protocol_version: u32,
-    /// Whether the node prefers that other nodes lead its shards.
+    pub(crate) condition: Condition,
+}
+
+/// What a node measures, and its peers need in order to choose leaders.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Condition {
+    /// Whether the node prefers that other nodes lead its shards, because of its recent failures.
     pub(crate) avoids_leadership: bool,
     pub(crate) stalls: NodeStalls,
+    /// The nodes to which it cannot forward commands.
+    pub(crate) unreachable: BTreeSet<NodeId>,
+    /// The nodes that it has just seen restart again, each with the number of restarts in a row.
+    pub(crate) restarts: BTreeMap<NodeId, u32>,
+}
+
+/// How well a node would lead a shard. In an election, the fitter ones go first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fitness {
+    Stalled,
+    PassedOver,
+    Fit,
+}
+
+impl Condition {
+    pub(crate) fn fitness(&self, shard: ShardId) -> Fitness {
+        if self.stalls.current(shard) >= HANDOVER_AFTER {
+            Fitness::Stalled
+        } else if self.avoids_leadership {
+            Fitness::PassedOver
+        } else {
+            Fitness::Fit
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,35 +95,39 @@ pub(crate) fn version_too_old_error(node: NodeId) -> String {
 
 impl NodeInfo {
     pub(crate) fn from_wire(update: &wire::TopologyUpdate) -> Self {
+        let shards = update.stalls.iter().map(|of| (ShardId::new(of.shard), stall_from_wire(of.stall)));
         Self {
             cluster: <[u8; 16]>::try_from(&update.cluster[..]).ok().map(u128::from_be_bytes),
             empty_directory: (update.empty_directory != 0).then_some(update.empty_directory),
             initial_directories: update.initial_directories.clone(),
             protocol_version: update.protocol_version,
-            avoids_leadership: update.avoids_leadership,
-            stalls: NodeStalls {
-                shards: update
-                    .stalls
-                    .iter()
-                    .map(|of| (ShardId::new(of.shard), stall_from_wire(of.stall)))
-                    .collect(),
-                disk: stall_from_wire(update.disk_stall),
+            condition: Condition {
+                avoids_leadership: update.avoids_leadership,
+                stalls: NodeStalls { shards: shards.collect(), disk: stall_from_wire(update.disk_stall) },
+                unreachable: update.unreachable.iter().copied().map(NodeId::new).collect(),
+                restarts: update.restarts.iter().map(|of| (NodeId::new(of.node), of.count)).collect(),
             },
         }
     }
 
     /// Returns a message with only the node info set.
     pub(crate) fn into_wire(self) -> wire::TopologyUpdate {
+        let Condition { avoids_leadership, stalls, unreachable, restarts } = self.condition;
         wire::TopologyUpdate {
             cluster: self.cluster.map_or_else(Vec::new, |cluster| cluster.to_be_bytes().to_vec()).into(),
             empty_directory: self.empty_directory.unwrap_or_default(),
             initial_directories: self.initial_directories,
             protocol_version: self.protocol_version,
-            avoids_leadership: self.avoids_leadership,
-            stalls: (self.stalls.shards.into_iter())
+            avoids_leadership,
+            stalls: (stalls.shards.into_iter())
                 .map(|(shard, stall)| wire::ShardStall { shard: shard.get(), stall: stall_to_wire(stall) })
                 .collect(),
-            disk_stall: stall_to_wire(self.stalls.disk),
+            disk_stall: stall_to_wire(stalls.disk),
+            unreachable: unreachable.into_iter().map(NodeId::get).collect(),
+            restarts: restarts
+                .into_iter()
+                .map(|(node, count)| wire::Restarts { node: node.get(), count })
+                .collect(),
             ..Default::default()
         }
     }
@@ -112,8 +147,12 @@ mod tests {
             empty_directory: None,
             initial_directories: vec![7, 8],
             protocol_version: PROTOCOL_VERSION,
-            avoids_leadership: true,
-            stalls: NodeStalls { shards: [(ShardId::new(3), stall(500))].into(), disk: stall(750) },
+            condition: Condition {
+                avoids_leadership: true,
+                stalls: NodeStalls { shards: [(ShardId::new(3), stall(500))].into(), disk: stall(750) },
+                unreachable: [NodeId::new(2)].into(),
+                restarts: [(NodeId::new(3), 2)].into(),
+            },
         };
         for info in [info, NodeInfo { empty_directory: Some(9), ..NodeInfo::default() }] {
             assert_eq!(NodeInfo::from_wire(&info.clone().into_wire()), info);

@@ -1,12 +1,18 @@
 //! Tracks which peers are reachable, and the info that each last reported.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_types::NodeId;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-use crate::node::peers::node_info::{NodeInfo, NodeStalls};
+use crate::node::leadership::failures::REPEAT_WITHIN;
+use crate::node::peers::node_info::{Condition, NodeInfo};
+
+/// A node that has restarted connects to its peers within this time, and learns their counts.
+const RESTARTS_ANNOUNCED_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerStates {
@@ -16,6 +22,8 @@ pub(crate) struct PeerStates {
     info: Mutex<BTreeMap<NodeId, NodeInfo>>,
     /// The id of each peer's last seen process. Zero for earlier releases.
     processes: Mutex<BTreeMap<NodeId, u64>>,
+    /// How often each peer has restarted in a row, and when it last did.
+    restarts: Mutex<BTreeMap<NodeId, (u32, Instant)>>,
 }
 
 impl PeerStates {
@@ -67,7 +75,22 @@ impl PeerStates {
     }
 
     pub(crate) fn record_process(&self, peer: NodeId, process: u64) {
-        self.processes.lock().insert(peer, process);
+        if self.processes.lock().insert(peer, process).is_some_and(|before| before != process) {
+            let now = Instant::now();
+            let mut restarts = self.restarts.lock();
+            let earlier = restarts.get(&peer).filter(|(_, at)| now < *at + REPEAT_WITHIN);
+            let count = earlier.map_or(1, |(count, _)| count.saturating_add(1));
+            restarts.insert(peer, (count, now));
+        }
+    }
+
+    /// The peers that have just restarted again, each with the number of restarts in a row. In a rolling restart, this node
+    /// forgets each count before it reaches two.
+    pub(crate) fn repeated_restarts(&self) -> BTreeMap<NodeId, u32> {
+        let restarts = self.restarts.lock();
+        let fresh =
+            restarts.iter().filter(|(_, (count, at))| *count > 1 && at.elapsed() < RESTARTS_ANNOUNCED_FOR);
+        fresh.map(|(peer, (count, _))| (*peer, *count)).collect()
     }
 
     /// Whether the peer is currently connected as a process other than `process`.
@@ -84,11 +107,11 @@ impl PeerStates {
         self.info.lock().clone()
     }
 
-    /// The stalls of each reachable peer.
-    pub(crate) fn stalls(&self) -> BTreeMap<NodeId, NodeStalls> {
+    /// The condition of each reachable peer.
+    pub(crate) fn conditions(&self) -> BTreeMap<NodeId, Condition> {
         let info = self.info.lock();
-        let stalls = |peer: &NodeId| info.get(peer).map(|info| info.stalls.clone()).unwrap_or_default();
-        self.up.borrow().iter().map(|peer| (*peer, stalls(peer))).collect()
+        let condition = |peer: &NodeId| info.get(peer).map(|info| info.condition.clone()).unwrap_or_default();
+        self.up.borrow().iter().map(|peer| (*peer, condition(peer))).collect()
     }
 
     /// The protocol version that a peer last reported, whether or not it is still reachable.
@@ -127,6 +150,18 @@ mod tests {
         assert!(!peers.all_on_version(PROTOCOL_VERSION), "it runs a later release");
         peers.record_info(PEER, NodeInfo { protocol_version: PROTOCOL_VERSION, ..NodeInfo::default() });
         assert!(peers.all_on_version(PROTOCOL_VERSION));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn restarts_in_a_row_are_counted_and_announced_for_a_moment() {
+        let peers = PeerStates::default();
+        let mut announced = Vec::new();
+        for (after_s, process) in [(0, 1), (5, 2), (5, 2), (100, 3), (11, 3), (5, 4), (121, 5)] {
+            tokio::time::advance(Duration::from_secs(after_s)).await;
+            peers.record_process(PEER, process);
+            announced.push(peers.repeated_restarts().get(&PEER).copied());
+        }
+        assert_eq!(announced, [None, None, None, Some(2), None, Some(3), None]);
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl PeerWatcher {
                 retry = RETRY_MIN;
             } else if lost_at.is_some() && ended.is_err_and(|status| is_connection_refused(&status)) {
                 lost_at = None;
-                self.fast_failover.on_peer_exit(peer, &self.view.peers.stalls());
+                self.fast_failover.on_peer_exit(peer, &self.view.peers.conditions());
             }
             if lost_at.is_some_and(|at| at.elapsed() < FAST_RETRY_PERIOD) {
                 tokio::time::sleep(FAST_RETRY_INTERVAL).await;

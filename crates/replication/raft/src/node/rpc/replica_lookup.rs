@@ -78,7 +78,12 @@ impl ReplicaLookup {
         // Peers must learn whether a former replica is permanently gone. A damaged or rolled-back replica still has its
         // data while it waits for a successor.
         let is_gone = self.directory.has_lost(shard) || self.hosted.successor(shard).is_some();
-        if is_gone { Status::data_loss(what) } else { Status::not_found(what) }
+        // The sender may not have learned of the removal yet.
+        if is_gone && !self.view.topology().is_shard_removed(shard) {
+            Status::data_loss(what)
+        } else {
+            Status::not_found(what)
+        }
     }
 }
 

@@ -61,6 +61,8 @@ pub(crate) struct Stalls {
     pub(crate) preflight_timer: StallTimer,
     /// Zero on a follower.
     pub(crate) led_for: Duration,
+    /// How long a majority has been unable to forward commands to this leader.
+    pub(crate) unreachable_for: Duration,
     pub(crate) report: Option<StallReport>,
     /// The nodes whose replicas are stalled now, and so must not lead.
     pub(crate) peers: BTreeSet<NodeId>,
