@@ -37,6 +37,7 @@ mod restarts;
 mod restore;
 mod run;
 mod scenario;
+mod service;
 mod slow_clients;
 mod standby;
 mod trials;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rand::RngExt;
+use rand::seq::IndexedRandom;
 use rivermark_fs::Unsynced;
 
 use crate::cluster::can_lose_disk;
@@ -10,6 +11,7 @@ use crate::copies::DiskCopy;
 use crate::disk::slow::SlowDisk;
 use crate::features::Feature;
 use crate::history::power::Trigger;
+use crate::network::paths::PathFault;
 use crate::world::{DOWN_MS_MAX, Link, RESTART_DELAY, Repair, World};
 
 const PAUSE_MS_MAX: u64 = 1_500;
@@ -72,7 +74,7 @@ impl Nemesis {
             // Longer than other faults, so that most lead to a handover.
             return world.slow_down_disk(index, fault, until + Duration::from_secs(1));
         }
-        match world.random.random_range(0..17) {
+        match world.random.random_range(0..19) {
             0 | 1 => isolate(world, until),
             2 => partition_one_way(world, until),
             3 => partition_with_bridge(world, until),
@@ -87,6 +89,7 @@ impl Nemesis {
             13 => lose_disk(world, true),
             14 => interrupt_membership_change(world),
             15 => cut_power_in_history(world),
+            16 | 17 => break_paths(world, until),
             _ => skew_clock(world),
         }
     }
@@ -162,6 +165,13 @@ fn lose_segments(world: &mut World) {
     let links = random_links(world);
     log_links(world, &links, "loses connections to");
     world.cut(links, world.now());
+}
+
+/// Longer than other faults, so that many lead to a handover.
+fn break_paths(world: &mut World, until: Duration) {
+    let index = world.random_machine();
+    let fault = *PathFault::ALL.choose(&mut world.random).expect("there are three");
+    world.break_paths(index, fault, until + Duration::from_secs(3));
 }
 
 fn slow_down(world: &mut World, until: Duration) {

@@ -1,6 +1,7 @@
 //! Adapts turmoil's sockets to the interfaces of the node.
 
 mod buffers;
+pub mod paths;
 
 use std::cell::Cell;
 use std::future::Future;
@@ -58,6 +59,8 @@ pub struct SimulatedSocket {
     dialed: Option<String>,
     is_grpc_client: bool,
     has_dropped_bytes: bool,
+    /// The size of a write that a [`paths::PathFault`] has dropped.
+    lost_write: Option<usize>,
 }
 
 impl SimulatedSocket {
@@ -84,6 +87,7 @@ impl SimulatedSocket {
             dialed: None,
             is_grpc_client: false,
             has_dropped_bytes: false,
+            lost_write: None,
         }
     }
 
@@ -231,7 +235,15 @@ impl AsyncWrite for SimulatedSocket {
             self.has_dropped_bytes = true;
             return Poll::Ready(Ok(bytes.len()));
         }
-        if self.has_dropped_bytes || self.dialed.as_deref().is_some_and(is_rejected) {
+        let first_unsent = self.lost_write.unwrap_or(bytes.len());
+        if paths::drops(self.ends, self.dialed.is_some(), first_unsent) {
+            self.lost_write = Some(first_unsent);
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        if self.has_dropped_bytes
+            || self.lost_write.is_some()
+            || self.dialed.as_deref().is_some_and(is_rejected)
+        {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         if let Some(free) = buffers::free_bytes(self.ends, Some(context.waker())) {
@@ -284,6 +296,9 @@ impl Dialer for SimulatedDialer {
         Box::pin(async move {
             if is_rejected(&address) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            if paths::is_closed(&address) {
+                return std::future::pending().await;
             }
             let mut socket = SimulatedSocket::connect(&address).await?;
             socket.dialed = Some(address);

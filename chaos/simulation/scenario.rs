@@ -22,6 +22,7 @@ mod outage;
 mod power_cuts;
 mod recovery;
 mod rollback;
+mod service;
 mod stalls;
 mod standby_commands;
 
@@ -75,6 +76,10 @@ pub enum Scenario {
     OldCluster,
     StandbyCommands,
     Functions,
+    BrokenPaths,
+    UnservedClients,
+    Flapping,
+    Overload,
 }
 
 impl Scenario {
@@ -83,7 +88,7 @@ impl Scenario {
         match self {
             Self::InterruptedGoal => Some(Feature::Goals),
             Self::OldCluster => Some(Feature::Upgrade),
-            Self::HungDisks => Some(Feature::SlowDisks),
+            Self::HungDisks | Self::Overload => Some(Feature::SlowDisks),
             Self::InterruptedMigration | Self::CalmResharding | Self::WithheldImage | Self::CutOffRouter => {
                 Some(Feature::Reshard)
             }
@@ -167,6 +172,10 @@ impl Scenario {
             Self::FalseAlarm => false_alarm::depose_live_leaders(world),
             Self::StandbyCommands => standby_commands::follow_and_promote(world),
             Self::Functions => functions::flush_and_restore(world),
+            Self::BrokenPaths => service::break_paths_of_leaders(world),
+            Self::UnservedClients => service::leave_clients_unserved(world),
+            Self::Flapping => service::flap(world),
+            Self::Overload => service::overload_all_nodes(world),
             Self::OldCluster => old_cluster::replace_all_nodes(world),
         }?;
         heal(world)
@@ -198,6 +207,7 @@ fn heal(world: &mut World) -> ScenarioResult {
     })?;
     world.heal();
     world.has_clients = true;
+    world.requests.pauses_witnesses.set(false);
     wait(world, SETTLE_TIME)?;
     expect(world, "every replica is healthy again", |world| is_healthy(world).then_some(()))
 }

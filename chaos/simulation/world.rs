@@ -19,6 +19,7 @@ use crate::disk::slow::SlowDisk;
 use crate::features::activity;
 use crate::features::pairs::Pairs;
 use crate::history::power::{PowerCut, Trigger};
+use crate::network::paths::{self, PathFault};
 use crate::resharding::progress::MigrationLog;
 use crate::{determinism, resharding, upgrade};
 
@@ -55,6 +56,8 @@ pub enum Repair {
     Start(usize),
     DiskSpace(usize),
     DiskSpeed(usize),
+    /// A node with a [`PathFault`].
+    Paths(usize),
 }
 
 /// What a scenario asks the clients to do. They clear each request when it is done.
@@ -71,6 +74,8 @@ pub struct Requests {
     pub has_recovered_slots: Cell<bool>,
     /// Set while the standby is to have faults although the source is repaired.
     pub standby_faults: Cell<bool>,
+    /// Set while a scenario allows no writes but its own.
+    pub pauses_witnesses: Cell<bool>,
 }
 
 pub fn new_sim(seed: u64, latency_max: Duration) -> Sim<'static> {
@@ -285,6 +290,12 @@ impl World {
         self.repair_at(until, Repair::DiskSpeed(index));
     }
 
+    pub fn break_paths(&mut self, index: usize, fault: PathFault, until: Duration) {
+        self.log(&format!("{} {fault}", self.name(index)));
+        paths::set(self.machines[index].id, Some(fault));
+        self.repair_at(until, Repair::Paths(index));
+    }
+
     pub fn is_down(&self, index: usize) -> bool {
         self.repairs.iter().any(|(_, repair)| matches!(repair, Repair::Start(down) if *down == index))
     }
@@ -354,6 +365,7 @@ impl World {
                 self.log(&format!("{} starts", self.name(index)));
                 self.sim.bounce(self.name(index));
             }
+            Repair::Paths(index) => paths::set(self.machines[index].id, None),
             Repair::DiskSpace(index) => self.machines[index].files().set_capacity_bytes(None),
             Repair::DiskSpeed(index) => {
                 self.log(&format!("the disk of {} works again", self.name(index)));

@@ -294,6 +294,11 @@ def test_each_fault_takes_effect_without_root_and_rivermark_keeps_its_promises(p
                 wait_until(lambda: reply(port, add).startswith(b"$"))
                 control(port, "heal")
                 wait_until(lambda: reply(port + 1, add).startswith(b"$"))
+            for node in (1, 2):
+                control(port, "inject", "closed-port", "--node", node)
+                for offset in range(3):
+                    wait_until(lambda offset=offset: reply(port + offset, add).startswith(b"$"))
+                control(port, "heal")
             control(port, "inject", "slow-disk", "--node", 2)
             assert reply(port + 1, "SAVE", timeout=1.5) is None
             wait_until(lambda: reply(port + 1, add).startswith(b"$"))

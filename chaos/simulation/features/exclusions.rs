@@ -29,6 +29,10 @@ fn of_scenario(scenario: Scenario, feature: Feature) -> Option<&'static str> {
         (ShardOutage | CutOffRouter | DeadNodes, OneShard) => "the scenario needs a second shard",
         (Rollback, Queues | Audits | Values | Scripts)
         | (HiddenDamage | RecoveryWithHiddenDamage, Queues | Audits) => TIMERS,
+        (UnservedClients | Flapping, Queues | Audits) => TIMERS,
+        (Flapping | Overload, Reshard | Upgrade | TightDisk | TightMemory) => {
+            "the feature moves leaders, and the scenario counts elections"
+        }
         (HungDisks | DeadNodes | FalseAlarm | WrongClocks, Queues | Audits)
         | (HungDisks | FalseAlarm | WrongClocks | HiddenDamage | RecoveryWithHiddenDamage, Reshard) => {
             "the scenario's expectations assume that the shards have no other work"

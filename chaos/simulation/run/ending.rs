@@ -12,11 +12,12 @@ use crate::clients::REPLY_TIMEOUT;
 use crate::cluster::latest_topology;
 use crate::features::Feature;
 use crate::history::{check_files_are_freed, loss, sharing};
+use crate::network::paths::PathFault;
 use crate::queues::{reports, routing, trimming};
 use crate::restore::job_queue;
 use crate::trials::{Trials, hash_tags, refusals};
 use crate::world::TICK;
-use crate::{fast_paths, final_checks, redundancy, slow_clients, values};
+use crate::{fast_paths, final_checks, redundancy, service, slow_clients, values};
 
 /// A node votes this long after it started.
 const VOTE_DELAY: Duration = Duration::from_secs(1);
@@ -84,6 +85,10 @@ pub(super) async fn run_final_checks(
         check_files_are_freed(&shared.machines).await?,
     ];
     shared.findings.borrow_mut().extend(found.into_iter().flatten());
+    let seed = shared.plan.seed as usize;
+    let fault = PathFault::ALL[seed % PathFault::ALL.len()];
+    let found = service::check_majority(&shared.machines, fault, seed.is_multiple_of(2)).await;
+    shared.findings.borrow_mut().extend(found.err());
     let budget_ns = u64::try_from(REPLY_TIMEOUT.as_nanos()).expect("seconds");
     observation.healed = Some(Healed { at_ns: shared.healed_ns.get(), budget_ns });
     shared.observation.replace(Some(observation));

@@ -1,4 +1,5 @@
-//! The programs that run beside the usual clients, each on a host of its own: the tools, the archiver and the follower of a standby.
+//! The programs that run beside the usual clients, each on a host of its own: the tools, the witnesses of
+//! [`service`], the archiver and the follower of a standby.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -7,22 +8,25 @@ use anyhow::Result;
 use futures_util::future::{join_all, join3};
 
 use super::{Shared, Stage};
-use crate::calls::wait_until;
+use crate::calls::{run_until, wait_until};
 use crate::cluster::{Machine, name};
 use crate::features::Feature;
 use crate::history::erasure;
 use crate::limits::Limit;
 use crate::operator::operator;
 use crate::world::{Requests, Site, TOOLS, World};
-use crate::{archiver, standby};
+use crate::{archiver, service, standby};
 
 pub(super) const ARCHIVER: &str = "archiver";
+const WITNESSES: &str = "witnesses";
 pub(super) const FOLLOWER: &str = "follower";
 
 /// Starts the programs that the run has, and the machines of its standby.
 pub(super) fn start(world: &mut World, shared: &Rc<Shared>) {
     let spec = shared.plan.spec;
     spawn(world, shared, TOOLS, run_tools);
+    let requests = Rc::clone(&world.requests);
+    spawn(world, shared, WITNESSES, async move |shared| run_witnesses(shared, &requests).await);
     if spec.has(Feature::Archiver) {
         spawn(world, shared, ARCHIVER, run_archiver);
     }
@@ -83,6 +87,14 @@ async fn run_tools(shared: &Shared) -> Result<()> {
     };
     let others = async { Ok(join3(backing_up, erasing, filling).await) };
     tokio::try_join!(biased; Box::pin(restoring), Box::pin(others)).map(drop)
+}
+
+async fn run_witnesses(shared: &Shared, requests: &Requests) -> Result<()> {
+    let witnesses = service::witness(&shared.machines, || requests.pauses_witnesses.get());
+    match run_until(|| shared.stage.get() == Stage::Ending, witnesses).await {
+        Some(violation) => anyhow::bail!(violation),
+        None => Ok(()),
+    }
 }
 
 async fn run_archiver(shared: &Shared) -> Result<()> {

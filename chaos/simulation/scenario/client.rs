@@ -20,6 +20,7 @@ pub(super) fn cut_off_the_usual_clients(world: &mut World) -> ScenarioResult {
     let links = (0..world.machines.len()).flat_map(|index| world.client_links_of(index)).collect();
     world.cut(links, Duration::MAX);
     world.has_clients = false;
+    world.requests.pauses_witnesses.set(true);
     wait(world, SETTLE_TIME * 2)
 }
 

@@ -10,9 +10,10 @@ const FILES: [(&str, &str); 3] = [
 ];
 
 /// The messages that are part of the JSON of /v1/status.
-const IN_JSON: [&str; 6] = ["NodeStatus", "ResourcePressure", "StorageStatus", "NodeUsage", "LostFile", "OtherCluster"];
+const IN_JSON: [&str; 7] =
+    ["NodeStatus", "ResourcePressure", "StorageStatus", "NodeUsage", "LostFile", "OtherCluster", "RefusalCount"];
 /// The fields of `NodeStatus` that the JSON leaves out, or shows elsewhere.
-const NOT_IN_JSON: [&str; 11] = [
+const NOT_IN_JSON: [&str; 12] = [
     "topology_epoch",
     "replicas",
     "routers",
@@ -23,6 +24,7 @@ const NOT_IN_JSON: [&str; 11] = [
     "ignored_password",
     "findings",
     "has_password",
+    "password",
     "hints",
 ];
 

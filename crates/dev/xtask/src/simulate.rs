@@ -60,6 +60,10 @@ const RUNS: [(&str, &[&str]); 8] = [
             "830:false-alarm+large-move",
             "870:standby-commands+reshard",
             "871:functions+reshard",
+            "880:broken-paths+values",
+            "881:unserved-clients",
+            "882:flapping",
+            "883:overload+scripts",
         ],
     ),
     (
@@ -125,7 +129,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 76] = [
+const MUTANTS: [(&str, &str, &str); 80] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -175,6 +179,10 @@ const MUTANTS: [(&str, &str, &str); 76] = [
     ("wait-for-sending-client", "1000002", "values"),
     ("keep-slow-replies", "1000002", "values"),
     ("pop-for-gone-client", "1000002", "values"),
+    ("lead-while-unreachable", "3", "plain"),
+    ("lead-without-commits", "4", "plain"),
+    ("forget-failures", "1", "flapping"),
+    ("hide-unserved-clients", "1", "unserved-clients"),
     ("admit-full-receiver", "1000004", "values+goals+shared-files"),
     ("ack-behind-refusal", "1000002", "values+backups+relaxed"),
     ("accept-misplaced-script", "8", "scripts"),

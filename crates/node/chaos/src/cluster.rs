@@ -142,6 +142,7 @@ impl Cluster {
             FaultKind::LostReply
             | FaultKind::Partition
             | FaultKind::OneWayPartition
+            | FaultKind::ClosedPort
             | FaultKind::SlowNetwork
             | FaultKind::KillProgram => {}
             FaultKind::Kill => node.kill().await,

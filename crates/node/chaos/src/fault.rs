@@ -45,6 +45,8 @@ pub enum FaultKind {
     SlowDisk,
     /// The named programs are killed with SIGKILL, and started again
     KillProgram,
+    /// The other nodes cannot connect to a node; its own connections to them still work
+    ClosedPort,
 }
 
 use FaultKind::*;
@@ -68,12 +70,18 @@ impl FaultKind {
     pub fn is_for_leader(self) -> bool {
         matches!(
             self,
-            LostDisk | TransferLeader | Corruption | InterruptedRebuild | RestoredDirectory | SlowDisk
+            LostDisk
+                | TransferLeader
+                | Corruption
+                | InterruptedRebuild
+                | RestoredDirectory
+                | SlowDisk
+                | ClosedPort
         )
     }
 
     fn is_in_network(self) -> bool {
-        matches!(self, LostReply | Partition | OneWayPartition | SlowNetwork)
+        matches!(self, LostReply | Partition | OneWayPartition | SlowNetwork | ClosedPort)
     }
 
     /// Either it needs a quorum to finish, or it could destroy a second copy of the data.

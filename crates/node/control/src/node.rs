@@ -27,6 +27,7 @@ use rivermark_server::process::memory_meter::MemoryMeter;
 use rivermark_server::process::shutdown_signals::ShutdownSignals;
 use rivermark_server::security::tls::Certificates;
 use rivermark_server::telemetry::Telemetry;
+use rivermark_server::telemetry::refusals::Cause;
 use rivermark_shards::{ShardClients, ShardHost};
 use rivermark_types::Random;
 
@@ -72,7 +73,7 @@ impl Node {
         let lifetime: Arc<ShutdownSignals> = Arc::default();
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
         let counted = Arc::clone(&telemetry);
-        let count_slow = Box::new(move |count| counted.stats.slow_client_disconnects.add(count));
+        let count_slow = Box::new(move |count| counted.refusals.count(Cause::OutputLimit, count));
         let pubsub = Arc::new(PubSub::new(
             Arc::clone(&config),
             Arc::clone(&cluster),

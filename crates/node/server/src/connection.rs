@@ -66,6 +66,7 @@ use crate::execute::scripts::report;
 use crate::execute::task::{DispatchedRequest, Merged, Next, ReplyContext, Task};
 use crate::node::Node;
 use crate::process::linger::{linger, wait_for_delivery};
+use crate::telemetry::refusals::{Cause, Refusal};
 
 /// A connection yields to other tasks after it has decoded this many requests, or done equivalent work on replies.
 const YIELD_BUDGET: usize = 1024;
@@ -149,6 +150,10 @@ pub struct Connection {
     /// Resolves when the shards and the budget have capacity, or when a pause ends.
     gate: Option<Gate>,
     in_flight: FuturesOrdered<BoxFuture<'static, Finished>>,
+    /// How many of `in_flight` have finished.
+    answers: u64,
+    /// Whether the task in flight is an administrator's, such as SAVE or WAIT, which may rightly take long.
+    has_node_command: bool,
     last_active: Instant,
     /// Since when the client's unread replies have exceeded the soft output buffer limit.
     above_soft_since: Option<Instant>,
@@ -194,6 +199,8 @@ impl Connection {
             has_sent_script: false,
             gate: None,
             in_flight: FuturesOrdered::new(),
+            answers: 0,
+            has_node_command: false,
             last_active: Instant::now(),
             above_soft_since: None,
         }
@@ -375,7 +382,10 @@ impl Connection {
             limit.is_above_soft(waiting).then(|| self.above_soft_since.unwrap_or_else(Instant::now));
         let is_too_slow = limit.is_exceeded(waiting, self.above_soft_since.map(|since| since.elapsed()));
         if is_too_slow {
-            self.node.telemetry.stats.slow_client_disconnects.increase();
+            self.node
+                .telemetry
+                .refusals
+                .record(&Refusal::new(Cause::OutputLimit, self.client.account().name()), "");
             tracing::warn!(client = %self.client.peer(), waiting, "closing client: output buffer limit exceeded");
         }
         is_too_slow
@@ -569,6 +579,7 @@ impl Connection {
         if is_write {
             self.client.written.add_all();
         }
+        self.has_node_command = matches!(task, Task::Node(_));
         let added = refused_adds::adds_of(&task);
         let mut unsubscribes = Vec::new();
         if let Task::Exec(prepared) = &mut task {
@@ -649,6 +660,8 @@ impl Connection {
     }
 
     fn finish(&mut self, mut answered: Finished) {
+        self.answers += 1;
+        self.has_node_command = false;
         if self.has_sent_script {
             report::take(&self.node, &self.client, answered.outcomes_mut());
         }
@@ -910,12 +923,15 @@ impl Connection {
         self.client.touch(self.last_active);
     }
 
-    /// Publishes the buffer usage for CLIENT LIST.
+    /// Publishes the buffer usage for CLIENT LIST, and what the client waits for.
     fn publish_io_stats(&self) {
         let interest = self.interest();
         let waits_to = |what: fn(Interest) -> bool| interest.is_some_and(what);
         let io_stats = &self.client.io_stats;
         io_stats.set_interest(waits_to(Interest::is_readable), waits_to(Interest::is_writable));
+        let is_waiting = !self.in_flight.is_empty() || self.gate.is_some();
+        let is_nodes_turn = is_waiting && !self.has_node_command && self.is_written();
+        io_stats.set_awaited_answer(is_nodes_turn.then_some(self.answers + 1));
         let bytes = self.output.len();
         let capacity = self.share.bytes() + self.output.shared_len();
         io_stats.set_buffers(BufferUsage::of(&self.input), BufferUsage { bytes, capacity });

@@ -2,6 +2,7 @@
 
 mod client_limits;
 pub mod disk_limit;
+mod long_waits;
 pub mod memory_limit;
 mod retained_memory;
 pub mod saves;
@@ -68,6 +69,7 @@ impl Node {
         ));
         services.spawn(Arc::clone(memory).run(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
         services.spawn(client_limits::enforce(Arc::clone(self)));
+        services.spawn(long_waits::record(Arc::clone(self)));
         services.spawn(Arc::clone(&self.disk).run(
             Arc::clone(cluster),
             Arc::clone(shards),

@@ -1,10 +1,10 @@
 //! The node's measurements of client commands, which operators can inspect.
 
 pub(crate) mod colocation;
-pub mod crossings;
 pub(crate) mod durations;
 pub mod latency;
 pub mod rates;
+pub mod refusals;
 pub(crate) mod slot_load;
 pub(crate) mod slow_log;
 pub mod stats;
@@ -20,9 +20,9 @@ use crate::clients::Client;
 use crate::clients::monitors::Monitors;
 use crate::process::clock::unix_time;
 use crate::telemetry::colocation::Colocation;
-use crate::telemetry::crossings::Crossings;
 use crate::telemetry::latency::{LatencyEvent, LatencyMonitor};
 use crate::telemetry::rates::Rates;
+use crate::telemetry::refusals::Refusals;
 use crate::telemetry::slot_load::SlotLoad;
 use crate::telemetry::slow_log::{SlowLog, SlowLogArgs};
 use crate::telemetry::stats::Stats;
@@ -35,7 +35,7 @@ pub struct Telemetry {
     pub latency: LatencyMonitor,
     pub slot_load: SlotLoad,
     pub colocation: Colocation,
-    pub crossings: Crossings,
+    pub refusals: Refusals,
     /// How often a pipeline has waited for a commit that `pipeline-order relaxed` would spare it, since this was last taken.
     avoidable_waits: AtomicU64,
     /// How often a pipeline or a transaction has waited for one shard after another, since this was last taken.
@@ -54,7 +54,7 @@ impl Telemetry {
             latency: LatencyMonitor::default(),
             slot_load: SlotLoad::default(),
             colocation: Colocation::default(),
-            crossings: Crossings::default(),
+            refusals: Refusals::default(),
             avoidable_waits: AtomicU64::default(),
             cross_shard_waits: AtomicU64::default(),
             monitors: Arc::default(),

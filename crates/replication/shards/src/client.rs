@@ -13,6 +13,7 @@ mod replica_reads;
 pub(crate) mod session;
 pub(crate) mod session_ids;
 pub(crate) mod submitted;
+mod unanswered;
 pub(crate) mod window;
 
 use std::borrow::Borrow;
@@ -177,6 +178,20 @@ impl ShardClients {
             .into_iter()
             .map(|(shard, condition)| (Arc::clone(&self.client(shard).tracker), condition));
         Wait::new(parked.collect(), deadline, Arc::clone(&self.counters))
+    }
+
+    /// The shards whose answers are overdue, each with the longest wait. Blocked reads and waits for a long script do not count.
+    pub fn unanswered(&self) -> Vec<(ShardId, Duration)> {
+        let shards = self.shards.read();
+        shards
+            .iter()
+            .filter_map(|(shard, client)| Some((*shard, client.tracker.unanswered.longest_wait()?)))
+            .collect()
+    }
+
+    /// Whether requests wait for a leader that runs a long script.
+    pub fn waits_for_script(&self) -> bool {
+        self.shards.read().values().any(|client| client.tracker.unanswered.waits_for_script())
     }
 
     pub fn counters(&self) -> &Arc<Counters> {

@@ -10,7 +10,7 @@ mod resharding;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_output::human;
-pub use rivermark_wire::peer::NodeStatus;
+pub use rivermark_wire::peer::{NodeStatus, RefusalCount};
 use serde::{Deserialize, Serialize};
 
 pub use self::health::{Finding, Health};
@@ -135,6 +135,8 @@ pub struct RouterStatus {
     /// The highest cluster version that it supports, or 0 if it reports none.
     #[serde(default)]
     pub protocol_version: u32,
+    #[serde(default)]
+    pub refusals: Vec<RefusalCount>,
     /// The JSON has them among the findings of the cluster.
     #[serde(skip)]
     pub findings: Vec<Finding>,

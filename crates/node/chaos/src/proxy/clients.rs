@@ -107,7 +107,7 @@ impl ClientProxy {
                 }
             }
             connection.borrow_mut().check_pairing();
-            self.network.transmit(None, Some(self.node)).await;
+            self.network.transmit(None, Some(self.node), self.node).await;
             server.write_all(&chunk[..length]).await?;
         }
         server.shutdown().await
@@ -126,7 +126,7 @@ impl ClientProxy {
             if server.read_buf(&mut buffer).await? == 0 {
                 return Ok(());
             }
-            self.network.transmit(Some(self.node), None).await;
+            self.network.transmit(Some(self.node), None, self.node).await;
             let mut complete = 0;
             let mut is_lost = false;
             while !is_lost && let Some(length) = scanner.scan(&buffer[complete..]) {

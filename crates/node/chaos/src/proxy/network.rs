@@ -27,12 +27,14 @@ enum Treatment {
     Hold,
 }
 
-fn treatment(faults: &[Fault], from: Endpoint, to: Endpoint) -> Treatment {
+/// `server` is the end that has accepted the connection.
+fn treatment(faults: &[Fault], from: Endpoint, to: Endpoint, server: u16) -> Treatment {
     let is_between_nodes = from.is_some() && to.is_some();
     let of_fault = |fault: &Fault| match fault.kind {
         _ if from == to || ![from, to].contains(&fault.node) => Treatment::Forward,
         FaultKind::Partition if is_between_nodes => Treatment::Hold,
         FaultKind::OneWayPartition if is_between_nodes && to == fault.node => Treatment::Hold,
+        FaultKind::ClosedPort if is_between_nodes && fault.node == Some(server) => Treatment::Hold,
         FaultKind::SlowNetwork => Treatment::Delay,
         _ => Treatment::Forward,
     };
@@ -61,15 +63,16 @@ impl Network {
     }
 
     /// Returns when bytes that were just sent arrive.
-    pub async fn transmit(&self, from: Endpoint, to: Endpoint) {
-        let now = treatment(&self.faults.borrow(), from, to);
+    pub async fn transmit(&self, from: Endpoint, to: Endpoint, server: u16) {
+        let now = treatment(&self.faults.borrow(), from, to, server);
         match now {
             Treatment::Forward => {}
             Treatment::Delay => tokio::time::sleep(DELAY).await,
             Treatment::Hold => {
                 let mut changes = self.faults.subscribe();
                 // The sender is in `self`, so it is not dropped.
-                let _ = changes.wait_for(|faults| treatment(faults, from, to) != Treatment::Hold).await;
+                let _ =
+                    changes.wait_for(|faults| treatment(faults, from, to, server) != Treatment::Hold).await;
             }
         }
     }
@@ -121,9 +124,18 @@ mod tests {
             (FaultKind::SlowNetwork, [Delay, Delay, Delay, Delay, Forward, Forward]),
             (FaultKind::Pause, [Forward; 6]),
         ] {
-            let found = links.map(|(from, to)| treatment(&[Fault { kind, node: one }], from, to));
+            let found = links.map(|(from, to)| treatment(&[Fault { kind, node: one }], from, to, 1));
             assert_eq!(found, expected, "{kind}");
         }
+    }
+
+    #[test]
+    fn a_closed_port_stops_only_the_connections_that_other_nodes_have_dialed() {
+        let faults = [Fault { kind: FaultKind::ClosedPort, node: Some(1) }];
+        let at = |server, other| {
+            [(Some(1), other), (other, Some(1))].map(|(from, to)| treatment(&faults, from, to, server))
+        };
+        assert_eq!([at(1, Some(2)), at(2, Some(2)), at(1, None)], [[Hold; 2], [Forward; 2], [Forward; 2]]);
     }
 
     #[test]

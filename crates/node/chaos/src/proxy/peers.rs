@@ -60,8 +60,8 @@ impl PeerProxy {
         let (from_near, to_near) = near.split();
         let (from_far, to_far) = far.split();
         tokio::select! {
-            _ = self.forward(from_near, to_far, caller, Some(node)) => {}
-            _ = self.forward(from_far, to_near, Some(node), caller) => {}
+            _ = self.forward(from_near, to_far, caller, Some(node), node) => {}
+            _ = self.forward(from_far, to_near, Some(node), caller, node) => {}
         }
     }
 
@@ -71,12 +71,13 @@ impl PeerProxy {
         mut output: WriteHalf<'_>,
         from: Endpoint,
         to: Endpoint,
+        server: u16,
     ) -> io::Result<()> {
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             let length = input.read(&mut buffer).await.unwrap_or(0);
             // A partition also hides that the connection was closed.
-            self.network.transmit(from, to).await;
+            self.network.transmit(from, to, server).await;
             if length == 0 {
                 return Ok(());
             }

@@ -50,7 +50,13 @@ pub(super) fn doctor(report: &DoctorReport) -> String {
     let mut lines = vec![Table::new(["SHARD", "COMPARED AT", "NODE", "DIGEST"], 4, rows).to_string()];
     lines.push(String::new());
     lines.extend(report.findings.iter().chain(&report.hints).map(finding));
-    if report.is_sound {
+    let credentials = report.credential_hints();
+    if report.is_sound && !credentials.is_empty() {
+        lines.push(format!(
+            "The replicas of each shard have the same data, but the credentials need attention: {}.",
+            credentials.join(", ")
+        ));
+    } else if report.is_sound {
         lines.push(
             "No check has found a problem, and the replicas of each shard have the same data.".to_owned(),
         );

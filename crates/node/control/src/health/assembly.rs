@@ -107,6 +107,7 @@ pub(super) fn all_routers(
             http_address: router.http_address,
             version: router.version,
             protocol_version: router.protocol_version,
+            refusals: router.refusals,
             findings: router.findings.into_iter().map(|it| Finding::from(it).on(router.node)).collect(),
         });
     }

@@ -2,9 +2,11 @@
 
 pub(crate) mod clients;
 pub mod copies;
+pub(super) mod credentials;
 mod goal;
-pub(super) mod passwords;
+pub(crate) mod leaders;
 mod redundancy;
+pub(crate) mod refusals;
 mod replicas;
 mod stalls;
 mod time;
@@ -20,6 +22,8 @@ use rivermark_wire::peer::{LostFile, NodeStatus, OtherCluster};
 
 pub use self::redundancy::is_membership_settled;
 use self::replicas::HISTORY_DAMAGED;
+
+const WRITES_REFUSED: &str = "writes-refused";
 
 pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(|node| check_node(status, node)).collect();
@@ -48,9 +52,13 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     findings.extend(zones::check(status));
     findings.retain(|finding| !goal::explains(status, finding));
     findings.extend(goal::check(status));
+    let has = |kind| findings.iter().any(|finding| finding.kind == kind);
+    let lacks_leader = status.shards.is_empty() || active().any(|shard| shard.leader.is_none());
+    let is_down = lacks_leader || has(stalls::SHARD_STALLED);
+    let refuses_writes = has(WRITES_REFUSED);
+    findings.retain(|finding| !refusals::is_explained(finding, status, is_down, refuses_writes));
     let health = match () {
-        () if status.shards.is_empty() || active().any(|shard| shard.leader.is_none()) => Health::Down,
-        () if findings.iter().any(|finding| finding.kind == stalls::SHARD_STALLED) => Health::Down,
+        () if is_down => Health::Down,
         () if findings.is_empty() => Health::Healthy,
         () => Health::Degraded,
     };
@@ -117,7 +125,7 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
     };
     let value_bytes = shards.iter().flat_map(|shard| shard.values.values()).map(|totals| totals.bytes).sum();
     let advice = format!("{}, or {remedy}", super::values::what_to_delete(value_bytes));
-    Some(Finding::new("writes-refused", format!("node {id} {cause}, so {effect}"), advice).on(id))
+    Some(Finding::new(WRITES_REFUSED, format!("node {id} {cause}, so {effect}"), advice).on(id))
 }
 
 fn disk_remedy(node: &NodeStatus) -> String {

@@ -11,6 +11,9 @@ use crate::health::advice;
 use crate::health::monitor::HealthMonitor;
 use crate::health::workload::workloads;
 
+const CREDENTIAL_HINTS: [&str; 4] =
+    ["ignored-password", "open-port", "passwords-differ", "password-overridden"];
+
 /// The output of `GET /v1/doctor` and `rivermark doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DoctorReport {
@@ -24,6 +27,14 @@ pub struct DoctorReport {
     pub hints: Vec<Finding>,
     /// Ordered by id.
     pub shards: Vec<ShardComparison>,
+}
+
+impl DoctorReport {
+    /// The kinds of its hints that are about mistakes in credentials.
+    pub fn credential_hints(&self) -> Vec<&str> {
+        let kinds = self.hints.iter().map(|hint| hint.kind.as_str());
+        kinds.filter(|kind| CREDENTIAL_HINTS.contains(kind)).collect()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +60,6 @@ pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -
         join_all(active_shards(&topology).map(|shard| cluster.raft.compare_replicas(shard.id))).await;
     let (mut status, responses) = health_monitor.cluster_status_with_workloads().await;
     status.hints.extend(advice::hints(&status, &workloads(responses.iter())));
-    let open: Vec<_> = status.nodes.iter().filter(|node| node.open_to_all).map(|node| node.id).collect();
     let reported = responses.iter().map(|node| (node.id, node.ignored_password.clone()));
     let own = health_monitor.ignored_password().map(|warning| (cluster.id().get(), warning));
     let unprotected = own.into_iter().chain(reported).find(|(_, warning)| !warning.is_empty());
@@ -64,27 +74,13 @@ pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -
         is_sound: findings.is_empty(),
         replicas_differ: compared.iter().any(Comparison::differs),
         findings,
-        hints: warnings
-            .chain((!open.is_empty()).then(|| open_ports_hint(&open)))
-            .chain(status.hints)
-            .collect(),
+        hints: warnings.chain(status.hints).collect(),
         shards: compared.iter().map(shard_comparison).collect(),
     }
 }
 
 fn ignored_password_hint((node, warning): (u64, String)) -> Finding {
     Finding::new("ignored-password", format!("WARNING: node {node} requires no password"), warning)
-}
-
-fn open_ports_hint(nodes: &[u64]) -> Finding {
-    let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
-    let what = format!(
-        "the RPC port of node {} is unauthenticated: anyone who can reach it can act as a node",
-        nodes.join(", ")
-    );
-    let advice = "generate a secret with `rivermark secret`, and add the same `cluster-secret = \"…\"` to the \
-        configuration of every node; docs/security.md has the steps for a running cluster";
-    Finding::new("open-port", what, advice)
 }
 
 fn check_comparison(comparison: &Comparison) -> Vec<Finding> {

@@ -25,6 +25,8 @@ pub struct HealthHistory(Mutex<State>);
 struct State {
     health: Option<(Health, Instant)>,
     findings: BTreeMap<FindingKey, TrackedFinding>,
+    /// The kinds of the hints at the last check.
+    hints: Vec<String>,
     /// How many bytes each replica was behind, by shard and node, and how fast it is catching up.
     missing: BTreeMap<(u32, u64), CatchUpProgress>,
     /// The goal at the last check.
@@ -78,6 +80,11 @@ impl HealthHistory {
         self.0.lock().goal.clone()
     }
 
+    /// The kind of each hint at the last check.
+    pub fn hints(&self) -> Vec<String> {
+        self.0.lock().hints.clone()
+    }
+
     /// The health at the last check, how long it has lasted, and the findings. `None` before the first check.
     pub fn latest(&self) -> Option<(Health, Duration, Vec<Finding>)> {
         let state = self.0.lock();
@@ -94,6 +101,7 @@ impl State {
     fn update(&mut self, status: &mut ClusterStatus, now: Instant) -> Vec<HealthChange> {
         self.measure(status, now);
         self.track_goal(status, now);
+        self.hints = status.hints.iter().map(|hint| hint.kind.clone()).collect();
         let (health, mut findings) = check_health(status);
         let since = self.health.filter(|(before, _)| *before == health).map_or(now, |(_, since)| since);
         self.health = Some((health, since));

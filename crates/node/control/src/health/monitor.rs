@@ -33,8 +33,8 @@ use crate::health::absences::AbsenceTracker;
 use crate::health::assembly::{all_routers, assemble};
 use crate::health::certificates::CertificateCheck;
 use crate::health::checks::clients::{self, ClientHints};
-use crate::health::checks::passwords::{ConfiguredPasswords, is_default_open};
-use crate::health::checks::{copies, pressure_findings};
+use crate::health::checks::credentials::{self, ConfiguredPasswords, is_default_open};
+use crate::health::checks::{copies, leaders, pressure_findings, refusals};
 use crate::health::events::Events;
 use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
@@ -146,6 +146,10 @@ impl HealthMonitor {
             || !self.config.requirepass_file.as_os_str().is_empty()
     }
 
+    fn password(&self) -> Option<wire::ConfiguredPassword> {
+        credentials::describe_password(self.config.requirepass.get().reveal()?, &self.cluster.topology())
+    }
+
     fn sample_load(&self, elapsed: Duration) {
         let topology = self.cluster.topology();
         let writes = self.telemetry.slot_load.take();
@@ -244,7 +248,9 @@ impl HealthMonitor {
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
             exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
             has_password: Some(self.has_password()),
-            hints: self.client_hints.check().into_iter().map(Into::into).collect(),
+            password: self.password(),
+            refusals: refusals::counts(&self.telemetry.refusals),
+            hints: self.own_hints().into_iter().map(Into::into).collect(),
             findings: self.own_findings().into_iter().map(Into::into).collect(),
             lost_files: lost_files.collect(),
             disconnected_from: self.disconnected_from(),
@@ -265,6 +271,17 @@ impl HealthMonitor {
         }
     }
 
+    fn own_hints(&self) -> Vec<Finding> {
+        let mut hints = self.client_hints.check();
+        hints.extend(
+            self.cluster
+                .raft
+                .leadership_hold()
+                .and_then(|hold| leaders::passed_over(self.cluster.id(), hold)),
+        );
+        hints
+    }
+
     fn own_findings(&self) -> Vec<Finding> {
         let unverified = self.cluster.raft.unverified_shards();
         let mut findings: Vec<_> =
@@ -273,6 +290,7 @@ impl HealthMonitor {
         findings.extend(
             unfitting.filter_map(|it| Some(copies::no_room_for_snapshot(it.shard(), it.refused_snapshot()?))),
         );
+        findings.extend(refusals::findings(self.cluster.id(), &self.telemetry.refusals.episodes()));
         findings.extend(self.certificates.iter().flat_map(|check| check.findings()));
         findings
     }
@@ -313,6 +331,7 @@ impl HealthMonitor {
         status.hints.extend(self.goal_file_hints());
         status.hints.extend(clients::reported(responses.values().flatten()));
         status.hints.extend(self.passwords.lock().update(&topology, responses));
+        status.hints.extend(credentials::open_ports(responses.values().flatten()));
         self.was_time_ahead
             .store(status.shards.iter().any(|shard| shard.time_ahead_ms > TIME_AHEAD_MAX_MS), Relaxed);
         self.health.update(&mut status);
@@ -365,8 +384,11 @@ impl HealthMonitor {
             resp_address: addresses.resp_address,
             http_address: addresses.http_address,
             has_password: Some(self.has_password()),
-            hints: self.client_hints.check().into_iter().map(Into::into).collect(),
+            password: self.password(),
+            refusals: refusals::counts(&self.telemetry.refusals),
+            hints: self.own_hints().into_iter().map(Into::into).collect(),
             findings: self.own_findings().into_iter().map(Into::into).collect(),
+            open_to_all: self.config.is_open_to_all(),
             protocol_version: self.cluster.raft.protocol_version(),
         })
     }

@@ -10,18 +10,22 @@ mod streams;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
+use rivermark_inspect::status::RefusalCount;
 use rivermark_inspect::status::{Health, active_shards};
 use rivermark_raft::RaftRole;
 use rivermark_raft_log::SyncTimes;
 use rivermark_server::clients::access::Reason;
 use rivermark_server::cluster::handle::{ClusterHandle, position};
 use rivermark_server::process::version::VERSION;
+use rivermark_server::telemetry::Telemetry;
+use rivermark_server::telemetry::refusals::Cause;
 use rivermark_server::telemetry::stats::Stats;
 use rivermark_shards::{Counters, RefusalCause};
 use rivermark_types::{ShardId, UnixMillis};
 
 use self::exposition::{Exposition, timestamp};
 use crate::health::archive;
+use crate::health::checks::refusals;
 use crate::health::history::HealthHistory;
 use crate::health::standby::local_progress;
 use crate::health::status::role_name;
@@ -118,7 +122,7 @@ fn storage(node: &Node, out: &mut Exposition) {
 }
 
 fn process(node: &Node, out: &mut Exposition) {
-    let stats = &node.telemetry.stats;
+    let Telemetry { stats, refusals, .. } = &*node.telemetry;
     out.add("rivermark_build_info", &[("version", VERSION)], 1);
     out.add("rivermark_uptime_seconds", &[], node.lifetime.started.elapsed().as_secs_f64());
     out.add("rivermark_resident_memory_bytes", &[], rivermark_server::process::usage::resident_bytes());
@@ -127,13 +131,16 @@ fn process(node: &Node, out: &mut Exposition) {
     out.add("rivermark_connections_blocked", &[], node.clients.blocked());
     out.add("rivermark_client_output_buffer_bytes", &[], node.clients.reply_budget.held_bytes());
     out.add("rivermark_client_spool_bytes", &[], node.data_path.spools.used_bytes());
-    out.add("rivermark_client_spool_disconnections_total", &[], stats.spool_disconnects.get());
+    out.add("rivermark_client_spool_disconnections_total", &[], refusals.counted(Cause::SpoolLimit));
     out.add("rivermark_connections_total", &[], node.clients.total());
     for reason in Reason::ALL {
         let refused = node.access.log.count(reason);
         out.add("rivermark_access_denied_total", &[("reason", reason.name())], refused);
     }
-    out.add("rivermark_connections_rejected_total", &[], stats.rejected_connections.get());
+    out.add("rivermark_connections_rejected_total", &[], refusals.rejected_connections());
+    for RefusalCount { cause, user, count } in refusals::counts(refusals) {
+        out.add("rivermark_refusals_total", &[("cause", &cause), ("user", &user)], count);
+    }
     out.add("rivermark_tls_handshakes_failed_total", &[], stats.failed_handshakes.get());
     out.add("rivermark_client_input_bytes_total", &[], stats.input_bytes.get());
     out.add("rivermark_client_output_bytes_total", &[], stats.output_bytes.get());
@@ -227,12 +234,17 @@ fn health(history: &HealthHistory, out: &mut Exposition) {
     out.add("rivermark_goal_bytes_left", &[], goal.bytes_left);
     out.add("rivermark_goal_seconds_left", &[], goal.seconds_left);
     out.add("rivermark_goal_blockers", &[], goal.blockers.len());
-    let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
-    for finding in &findings {
-        *kinds.entry(&finding.kind).or_default() += 1;
-    }
-    for (kind, count) in kinds {
-        out.add("rivermark_cluster_findings", &[("kind", kind)], count);
+    let findings = findings.into_iter().map(|finding| finding.kind).collect();
+    for (name, all) in
+        [("rivermark_cluster_findings", findings), ("rivermark_cluster_hints", history.hints())]
+    {
+        let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
+        for kind in all {
+            *kinds.entry(kind).or_default() += 1;
+        }
+        for (kind, count) in kinds {
+            out.add(name, &[("kind", &kind)], count);
+        }
     }
 }
 

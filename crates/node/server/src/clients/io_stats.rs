@@ -23,6 +23,8 @@ pub struct IoStats {
     stalled_ms: AtomicU64,
     /// Bit 0 is set while the connection waits to read, bit 1 while it waits to write.
     interest: AtomicUsize,
+    /// See [`Self::awaited_answer`]. Zero for `None`.
+    awaited_answer: AtomicU64,
     total_input: AtomicU64,
     total_output: AtomicU64,
     /// When bytes were last received or sent, in milliseconds after the connection was accepted.
@@ -130,6 +132,15 @@ impl IoStats {
     /// The socket events that the connection is waiting for, in the format of CLIENT LIST.
     pub fn events(&self) -> &'static str {
         ["", "r", "w", "rw"][self.interest.load(Ordering::Relaxed) & 3]
+    }
+
+    pub fn set_awaited_answer(&self, number: Option<u64>) {
+        self.awaited_answer.store(number.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// The number of the answer for which the client waits, counted from one. `None` unless it is the node's turn.
+    pub fn awaited_answer(&self) -> Option<u64> {
+        Some(self.awaited_answer.load(Ordering::Relaxed)).filter(|number| *number > 0)
     }
 
     pub fn add_input(&self, bytes: u64) {

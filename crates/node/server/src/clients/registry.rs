@@ -138,11 +138,11 @@ impl Clients {
             + self.reply_budget.held_bytes()
     }
 
-    /// Evicts clients whose unread replies use memory that other clients need. Returns how many were evicted.
-    pub fn enforce_reply_budget(&self, max: u64, spools: &SpoolSpace) -> u64 {
+    /// Evicts clients whose unread replies use memory that other clients need. Returns them.
+    pub fn enforce_reply_budget(&self, max: u64, spools: &SpoolSpace) -> Vec<Arc<Client>> {
         self.reply_budget.set_max(usize::try_from(max).unwrap_or(usize::MAX));
         if !self.reply_budget.is_short() && spools.used_bytes() == 0 {
-            return 0;
+            return Vec::new();
         }
         let evictable =
             self.all().into_iter().filter(|client| !client.info.lock().no_evict && !client.is_killed());
@@ -157,14 +157,14 @@ impl Clients {
             tracing::warn!(client = %client.peer, details = client.line(), "closing client: it is not reading its replies and maxmemory-clients is exceeded");
             client.kill();
         }
-        evicted.len() as u64
+        evicted
     }
 
-    /// Evicts the clients with the largest spools until the others fit. Returns how many were evicted.
-    pub fn enforce_spool_max(&self, spools: &SpoolSpace) -> u64 {
+    /// Evicts the clients with the largest spools until the others fit. Returns them.
+    pub fn enforce_spool_max(&self, spools: &SpoolSpace) -> Vec<Arc<Client>> {
         let max = spools.max_bytes();
         if spools.used_bytes() <= max {
-            return 0;
+            return Vec::new();
         }
         let holders = self.all().into_iter().filter(|client| !client.is_killed()).map(|client| {
             let bytes = client.io_stats.spooled().disk;
@@ -182,7 +182,7 @@ impl Clients {
             );
             client.kill();
         }
-        evicted.len() as u64
+        evicted.into_iter().map(|(client, _)| client).collect()
     }
 
     /// CLIENT KILL with filters. Returns how many connections it closed.

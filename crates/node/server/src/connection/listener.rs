@@ -16,6 +16,7 @@ use crate::node::Node;
 use crate::process::linger::linger;
 use crate::process::socket::{AnyListener, AnySocket, Listener};
 use crate::security::tls::{Certificates, Handshakes, perform};
+use crate::telemetry::refusals::Cause;
 
 /// When the process has no file descriptors left, accepting again immediately would only spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
@@ -49,7 +50,7 @@ pub fn accept_tls(
             let Some((stream, peer)) = next(&node, &*listener).await else { return };
             // A handshake would only add to the load, and without one the client cannot be told why.
             if node.clients.count() >= node.config.maxclients.get() {
-                node.telemetry.stats.rejected_connections.increase();
+                node.telemetry.refusals.count(Cause::MaxClients, 1);
                 continue;
             }
             let node = Arc::clone(&node);
@@ -107,12 +108,12 @@ async fn next(node: &Node, listener: &dyn Listener) -> Option<(AnySocket, Socket
 }
 
 fn admit(node: &Arc<Node>, stream: ClientStream, input: BytesMut, peer: SocketAddr, tasks: &TaskTracker) {
-    let refused = |stream, refusal| {
-        node.telemetry.stats.rejected_connections.increase();
+    let refused = |stream, cause, refusal| {
+        node.telemetry.refusals.count(cause, 1);
         tasks.spawn(reject(stream, refusal));
     };
     if is_protected(node) && !peer.ip().to_canonical().is_loopback() {
-        return refused(stream, ReplyError::ProtectedMode);
+        return refused(stream, Cause::ProtectedMode, ReplyError::ProtectedMode);
     }
     let local = stream.socket().local_address().unwrap_or_else(|_| SocketAddr::new(node.config.bind, 0));
     let account = Arc::clone(node.access.accounts().default_user());
@@ -128,7 +129,7 @@ fn admit(node: &Arc<Node>, stream: ClientStream, input: BytesMut, peer: SocketAd
             client.io_stats.set_descriptor(stream.socket().descriptor());
             tasks.spawn(Connection::new(Arc::clone(node), client, stream, input).serve());
         }
-        None => refused(stream, ReplyError::TooManyClients),
+        None => refused(stream, Cause::MaxClients, ReplyError::TooManyClients),
     }
 }
 

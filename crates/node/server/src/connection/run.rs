@@ -383,15 +383,7 @@ impl FinishedRun {
                 (_, answer) => answer,
             };
             let ReplyContext { protocol, shape, .. } = pending.context;
-            let code = encode::write_answer(
-                out,
-                protocol,
-                client.redis_version,
-                shape,
-                answer,
-                &telemetry.stats,
-                elapsed,
-            );
+            let code = encode::write_answer(out, protocol, client, shape, answer, telemetry, elapsed);
             tally.count(pending.context.spec, code);
             if let Some(event) = pending.context.audit.take() {
                 event.finish(code);

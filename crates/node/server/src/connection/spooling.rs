@@ -14,6 +14,7 @@ use super::pipeline::{CloseMode, Event};
 use super::slow_client::{self, RequestAction, SendingClient};
 use super::spool::Spool;
 use crate::clients::SpoolUsage;
+use crate::telemetry::refusals::{Cause, Refusal};
 
 /// How many bytes are written to a spool at a time.
 const WRITE_BYTES: usize = CONNECTION_INPUT_BYTES_MAX;
@@ -217,7 +218,10 @@ impl Connection {
     }
 
     fn close_for_spool(&mut self, reason: &str) {
-        self.node.telemetry.stats.spool_disconnects.increase();
+        self.node
+            .telemetry
+            .refusals
+            .record(&Refusal::new(Cause::SpoolLimit, self.client.account().name()), reason);
         tracing::warn!(client = %self.client.peer(), details = self.client.line(), "closing client: {reason}");
         self.pipeline.observe(Event::End(CloseMode::Now));
     }

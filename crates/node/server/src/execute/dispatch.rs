@@ -34,6 +34,7 @@ use crate::execute::task::{DispatchedRequest, Merged, Next, ReplyContext, Task, 
 use crate::execute::{connection, debug, pubsub, transaction};
 use crate::node::Node;
 use crate::telemetry::Telemetry;
+use crate::telemetry::refusals::Cause;
 use crate::telemetry::slow_log::SlowLogArgs;
 
 /// Dispatches one request, and applies any change that it makes to the connection state.
@@ -69,7 +70,7 @@ pub fn dispatch(
     let mut script = None;
     let (planned, executed) = match admitted {
         Err(error) => {
-            count_rejected(&node.telemetry, spec, &request, &error);
+            count_rejected(&node.telemetry, state.account.name(), spec, &request, &error);
             let error = transaction::refused(state, client, spec, error);
             (Ok((Shape::Plain, refused_adds::refusal(state.database, spec, &request, error))), None)
         }
@@ -125,6 +126,7 @@ pub fn dispatch(
 /// Counts a request that may neither run nor be queued.
 fn count_rejected(
     telemetry: &Telemetry,
+    user: &[u8],
     spec: Option<&'static CommandSpec>,
     request: &Request,
     error: &ReplyError,
@@ -136,7 +138,7 @@ fn count_rejected(
     if let Some(spec) = named {
         telemetry.stats.reject(spec, 1);
     } else if let Some(name) = table::absent_in(request) {
-        telemetry.stats.refuse_absent(name, 1);
+        telemetry.refusals.record_missing_command(user, name, 1);
     }
 }
 
@@ -159,7 +161,7 @@ fn feed_monitors(
         // As in Redis, admin commands are not shown.
         if !spec.flags.contains(CommandFlags::ADMIN) {
             let result = telemetry.monitors.broadcast(spec, request, client.peer(), state.database.get());
-            telemetry.stats.slow_client_disconnects.add(result.disconnected);
+            telemetry.refusals.count(Cause::OutputLimit, result.disconnected);
         }
     }
 }
@@ -233,7 +235,7 @@ fn plan(
 ) -> Result<(Shape, Next), ReplyError> {
     redirect(node, topology, client, spec, request)?;
     add_connection(&mut parsed, Marker { node, state, client });
-    note_keys(node, spec, &parsed, topology);
+    note_keys(node, state.account.name(), spec, &parsed, topology);
     let permit = || Permit::new(&state.account, spec, request, state.database);
     let next = match parsed {
         Parsed::Reply(_) if state.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
@@ -283,10 +285,12 @@ fn plan(
 }
 
 /// Records a request that needs its keys on one shard: it is about to get CROSSSLOT, or works only as long as two slots share a shard.
-fn note_keys(node: &Node, spec: &'static CommandSpec, parsed: &Parsed, topology: &Topology) {
+fn note_keys(node: &Node, user: &[u8], spec: &'static CommandSpec, parsed: &Parsed, topology: &Topology) {
     let keys: Vec<_> = match parsed {
         // Its report tells which of the keys it has used.
-        Parsed::Script(script) => return node.telemetry.crossings.check(spec.name, &script.keys, topology),
+        Parsed::Script(script) => {
+            return node.telemetry.refusals.check_keys(user, spec.name, &script.keys, topology);
+        }
         Parsed::Command(Command::Lock(lock)) => lock.keys.iter().collect(),
         Parsed::Command(Command::MultiKey(write)) | Parsed::Pop(write, _)
             if !matches!(**write, MultiKeyWrite::SetStrings(_)) =>
@@ -300,7 +304,7 @@ fn note_keys(node: &Node, spec: &'static CommandSpec, parsed: &Parsed, topology:
     if owner_of(keys.iter().copied(), topology).is_some() {
         node.telemetry.colocation.record(keys[0], other);
     } else {
-        node.telemetry.crossings.check(spec.name, keys, topology);
+        node.telemetry.refusals.check_keys(user, spec.name, keys, topology);
     }
 }
 
@@ -419,7 +423,11 @@ fn redirect(
         && let Some(first) = names()?.next()
     {
         let other = names()?.find(|name| Slot::of(name) != Slot::of(first));
-        node.telemetry.crossings.record(spec.name, other.map(|other| [first, other]));
+        node.telemetry.refusals.record_crossslot(
+            client.account().name(),
+            spec.name,
+            other.map(|other| [first, other]),
+        );
     }
     Err(redirected(translate_redirect(node.config.address_view_at(client.local().port()), redirect)))
 }

@@ -8,10 +8,12 @@ use rivermark_commands::value::ValueType;
 use rivermark_protocol::reply::write_outcome;
 use rivermark_protocol::{Frame, Output, Protocol, RedisVersion, ReplyError, ReplyWriter};
 
+use crate::clients::Client;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape};
-use crate::telemetry::stats::Stats;
+use crate::telemetry::Telemetry;
+use crate::telemetry::refusals::{Cause, Refusal};
 
-/// Writes the outcome of a shard. Returns the code if it is an error.
+/// Writes the outcome of a command that a shard has not rejected. Returns the code if it is a script's error.
 fn write(
     writer: &mut ReplyWriter<'_>,
     version: RedisVersion,
@@ -19,9 +21,6 @@ fn write(
     outcome: Outcome,
 ) -> Option<&'static str> {
     match (shape, outcome) {
-        (_, Outcome::Rejected(rejection)) => {
-            return write_frame(writer, &Frame::Error((&rejection).into()));
-        }
         (Shape::Encoding, Outcome::KeyType(kind)) if let Some(name) = encoding(kind) => {
             writer.bulk(name.as_bytes())
         }
@@ -48,38 +47,51 @@ pub fn encoding(kind: KeyType) -> Option<&'static str> {
     }
 }
 
-/// Writes a reply that is known. Returns the code if it is an error.
-fn write_frame(writer: &mut ReplyWriter<'_>, frame: &Frame) -> Option<&'static str> {
-    writer.frame(frame);
-    match frame {
-        Frame::Error(error) => Some(error.code()),
-        _ => None,
+/// Writes an error, and records it if it is a refusal. Returns its code.
+#[cold]
+fn write_error(
+    writer: &mut ReplyWriter<'_>,
+    error: &ReplyError,
+    telemetry: &Telemetry,
+    client: &Client,
+) -> &'static str {
+    writer.error(error);
+    if let Some(cause) = Cause::of(error) {
+        telemetry.refusals.record(&Refusal::new(cause, client.account().name()), error);
     }
+    error.code()
 }
 
 /// Writes an answer that took `elapsed`. Returns the code if it is an error. The commands of a transaction are counted here.
 pub fn write_answer(
     out: &mut Output,
     protocol: Protocol,
-    version: RedisVersion,
+    client: &Client,
     shape: Shape,
     answer: Answer,
-    stats: &Stats,
+    telemetry: &Telemetry,
     elapsed: Duration,
 ) -> Option<&'static str> {
     let mut writer = out.writer(protocol);
     match answer {
-        Answer::Frame(frame) => write_frame(&mut writer, &frame),
-        Answer::Outcome(outcome) => write(&mut writer, version, shape, outcome),
+        Answer::Frame(Frame::Error(error)) => Some(write_error(&mut writer, &error, telemetry, client)),
+        Answer::Frame(frame) => {
+            writer.frame(&frame);
+            None
+        }
+        Answer::Outcome(Outcome::Rejected(rejection)) => {
+            Some(write_error(&mut writer, &(&rejection).into(), telemetry, client))
+        }
+        Answer::Outcome(outcome) => write(&mut writer, client.redis_version, shape, outcome),
         Answer::Transaction(steps) => {
             writer.array(steps.len());
             // The commands are applied together, so each is counted with its share of the time.
             let share = elapsed / u32::try_from(steps.len()).unwrap_or(u32::MAX).max(1);
             for AnsweredStep { spec, protocol, shape, answer } in steps {
-                let code = write_answer(out, protocol, version, shape, answer, stats, share);
-                stats.command(spec, 1, u64::from(code.is_some()), share);
+                let code = write_answer(out, protocol, client, shape, answer, telemetry, share);
+                telemetry.stats.command(spec, 1, u64::from(code.is_some()), share);
                 if let Some(code) = code {
-                    stats.error(code);
+                    telemetry.stats.error(code);
                 }
             }
             None

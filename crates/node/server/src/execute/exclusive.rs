@@ -85,15 +85,7 @@ impl FinishedTask {
         let ReplyContext { protocol, muted, spec, shape, slow_log_args, audit, .. } = self.context;
         let out = if muted { &mut discarded } else { out };
         let elapsed = self.started.elapsed().saturating_sub(client.take_waited());
-        let code = encode::write_answer(
-            out,
-            protocol,
-            client.redis_version,
-            shape,
-            answer,
-            &telemetry.stats,
-            elapsed,
-        );
+        let code = encode::write_answer(out, protocol, client, shape, answer, telemetry, elapsed);
         if let Some(code) = &code {
             telemetry.stats.error(code);
         }
@@ -161,12 +153,12 @@ pub async fn perform(
             Box::pin(async { scripts::propose(node, scripts::resolve(node, *pending).await?).await }).await,
         ),
         Task::RouteScript(command) => answer(Box::pin(scripts::propose(node, command)).await),
-        Task::SetStrings(command) => Box::pin(transaction::propose_alone(node, command)).await,
+        Task::SetStrings(command) => Box::pin(transaction::propose_alone(node, client, command)).await,
         Task::KeyspaceScan(command) => Box::pin(scan::execute(shards, command)).await,
         Task::Node(command) => Box::pin(node_command::execute(node, client, command)).await,
         Task::Watch(keys) => return Box::pin(watch(node, keys)).await,
         Task::Exec(prepared) => Box::pin(transaction::execute(node, client, *prepared)).await,
-        Task::SplitTransaction(whole) => Box::pin(transaction::propose(node, whole)).await,
+        Task::SplitTransaction(whole) => Box::pin(transaction::propose(node, client, whole)).await,
         Task::GroupRead(read) => answer(Box::pin(blocking::attempt_read_group(shards, read)).await),
         Task::Write(command) => answer(Box::pin(write(node, command)).await),
         Task::Confirm(reply) => Box::pin(pubsub::confirm(&node.pubsub, client, reply)).await.into(),

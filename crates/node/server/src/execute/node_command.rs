@@ -47,7 +47,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         }
         NodeCommand::ConfigResetStatistics => {
             telemetry.stats.reset();
-            telemetry.crossings.reset();
+            telemetry.refusals.reset();
             clients.reset_count();
             shards.clients.counters().reset();
             Ok(Frame::OK)

@@ -182,9 +182,18 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
 }
 
 /// Returns the outcomes of the steps, or the reply to an EXEC that has none.
-async fn plan_and_apply(node: &Node, transaction: &Transaction) -> Result<Vec<Outcome>, Answer> {
+async fn plan_and_apply(
+    node: &Node,
+    client: &Client,
+    transaction: &Transaction,
+) -> Result<Vec<Outcome>, Answer> {
     if transaction.has_script() {
-        node.telemetry.crossings.check("exec", transaction.keys(), &node.cluster.topology());
+        node.telemetry.refusals.check_keys(
+            client.account().name(),
+            "exec",
+            transaction.keys(),
+            &node.cluster.topology(),
+        );
         return match Box::pin(scripts::propose(node, Command::Transaction(transaction.clone()))).await? {
             Outcome::Transaction(outcomes) => {
                 note_colocation(node, transaction);
@@ -195,7 +204,12 @@ async fn plan_and_apply(node: &Node, transaction: &Transaction) -> Result<Vec<Ou
     }
     let attempt = move |topology: Arc<Topology>| async move {
         let plan = plan_transaction(transaction.clone(), &topology).map_err(|error| {
-            node.telemetry.crossings.check("exec", transaction.keys(), &topology);
+            node.telemetry.refusals.check_keys(
+                client.account().name(),
+                "exec",
+                transaction.keys(),
+                &topology,
+            );
             unroutable(error)
         })?;
         note_colocation(node, transaction);
@@ -207,17 +221,21 @@ async fn plan_and_apply(node: &Node, transaction: &Transaction) -> Result<Vec<Ou
 }
 
 /// Applies a transaction that had joined a run, and whose keys a migration has separated since.
-pub async fn propose(node: &Node, transaction: Transaction) -> Answer {
-    match plan_and_apply(node, &transaction).await {
+pub async fn propose(node: &Node, client: &Client, transaction: Transaction) -> Answer {
+    match plan_and_apply(node, client, &transaction).await {
         Ok(outcomes) => Answer::Outcome(Outcome::Transaction(outcomes)),
         Err(answer) => answer,
     }
 }
 
 /// Applies a command on all its shards or on none.
-pub async fn propose_alone(node: &Node, command: Command) -> Answer {
-    match plan_and_apply(node, &Transaction { watches: Vec::new(), steps: vec![Step::Command(command)] })
-        .await
+pub async fn propose_alone(node: &Node, client: &Client, command: Command) -> Answer {
+    match plan_and_apply(
+        node,
+        client,
+        &Transaction { watches: Vec::new(), steps: vec![Step::Command(command)] },
+    )
+    .await
     {
         Ok(mut outcomes) => Answer::Outcome(outcomes.remove(0)),
         Err(answer) => answer,
@@ -344,7 +362,7 @@ async fn run(node: &Node, client: &Client, mut prepared: PreparedTransaction) ->
         return answer;
     }
     add_messages(node, &mut transaction, &mut replies);
-    let outcomes = match plan_and_apply(node, &transaction).await {
+    let outcomes = match plan_and_apply(node, client, &transaction).await {
         Ok(outcomes) => outcomes,
         Err(answer) => return answer,
     };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Node;
+use crate::telemetry::refusals::{Cause, Refusal};
 
 const ENFORCE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -12,10 +13,11 @@ pub(super) async fn enforce(node: Arc<Node>) {
     let Node { config, clients, spools, telemetry, .. } = &*node;
     let mut rounds = node.cluster.raft.ticks(ENFORCE_INTERVAL);
     while node.lifetime.stopping.run_until_cancelled(rounds.tick()).await.is_some() {
-        telemetry
-            .stats
-            .slow_client_disconnects
-            .add(clients.enforce_reply_budget(config.maxmemory_clients.get(), spools));
-        telemetry.stats.spool_disconnects.add(clients.enforce_spool_max(spools));
+        for client in clients.enforce_reply_budget(config.maxmemory_clients.get(), spools) {
+            telemetry.refusals.record(&Refusal::new(Cause::OutputLimit, client.account().name()), "");
+        }
+        for client in clients.enforce_spool_max(spools) {
+            telemetry.refusals.record(&Refusal::new(Cause::SpoolLimit, client.account().name()), "");
+        }
     }
 }

@@ -30,20 +30,12 @@ pub struct Stats {
     commands: HashMap<&'static str, CommandStats>,
     /// Error replies by code. There are only so many codes, so the map stays small.
     errors: Mutex<BTreeMap<&'static str, u64>>,
-    /// How often clients have sent each command that only Redis has. A library may hide the error from its user.
-    absent: Mutex<BTreeMap<&'static str, u64>>,
-    /// Connections that were rejected.
-    pub rejected_connections: Counter,
     /// TLS connections of clients and of nodes that failed in the handshake.
     pub failed_handshakes: Counter,
     pub input_bytes: Counter,
     pub output_bytes: Counter,
     pub reads: Counter,
     pub writes: Counter,
-    /// Connections that were closed because they did not read their replies or their MONITOR lines.
-    pub slow_client_disconnects: Counter,
-    /// Clients that were closed because their requests or replies could not be spooled.
-    pub spool_disconnects: Counter,
 }
 
 impl Default for Stats {
@@ -53,15 +45,11 @@ impl Default for Stats {
         Self {
             commands,
             errors: Mutex::default(),
-            absent: Mutex::default(),
-            rejected_connections: Counter::default(),
             failed_handshakes: Counter::default(),
             input_bytes: Counter::default(),
             output_bytes: Counter::default(),
             reads: Counter::default(),
             writes: Counter::default(),
-            slow_client_disconnects: Counter::default(),
-            spool_disconnects: Counter::default(),
         }
     }
 }
@@ -91,14 +79,6 @@ impl Stats {
         if let Some(stats) = self.commands.get(spec.name) {
             stats.rejected.add(count);
         }
-    }
-
-    pub fn refuse_absent(&self, name: &'static str, count: u64) {
-        *self.absent.lock().entry(name).or_default() += count;
-    }
-
-    pub fn absent(&self) -> BTreeMap<&'static str, u64> {
-        self.absent.lock().clone()
     }
 
     pub fn error(&self, code: &'static str) {
@@ -151,16 +131,7 @@ impl Stats {
             }
         }
         self.errors.lock().clear();
-        self.absent.lock().clear();
-        for counter in [
-            &self.rejected_connections,
-            &self.input_bytes,
-            &self.output_bytes,
-            &self.reads,
-            &self.writes,
-            &self.slow_client_disconnects,
-            &self.spool_disconnects,
-        ] {
+        for counter in [&self.input_bytes, &self.output_bytes, &self.reads, &self.writes] {
             counter.subtract(counter.get());
         }
     }

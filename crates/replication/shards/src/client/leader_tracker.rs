@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::submitted::Unavailable;
+use super::unanswered::Unanswered;
 use crate::counters::Counters;
 use crate::endpoint::{Busy, LeaderEndpoint};
 
@@ -51,12 +52,13 @@ pub struct LeaderTracker {
     directory: Arc<ShardDirectory>,
     presumed_leader: watch::Sender<Option<NodeId>>,
     counters: Arc<Counters>,
+    pub(super) unanswered: Arc<Unanswered>,
 }
 
 impl LeaderTracker {
     pub fn new(shard: ShardId, directory: Arc<ShardDirectory>, counters: Arc<Counters>) -> Self {
         let presumed_leader = watch::Sender::new((directory.leader)(shard));
-        Self { shard, directory, presumed_leader, counters }
+        Self { shard, directory, presumed_leader, counters, unanswered: Arc::default() }
     }
 
     pub(crate) fn shard(&self) -> ShardId {
@@ -125,6 +127,9 @@ impl LeaderTracker {
             let Some(endpoint) = leader.and_then(|leader| self.endpoint(leader)) else { continue };
             let answer = endpoint.query(self.shard, [Query::IsBusy].into(), None, Arc::default());
             let Ok(Ok(outcomes)) = timeout(BUSY_ANSWER_TIMEOUT, answer).await else { continue };
+            if outcomes == [Outcome::Integer(Busy::WithScripts as i64)] {
+                self.unanswered.note_script();
+            }
             if reasons.iter().any(|reason| outcomes == [Outcome::Integer(*reason as i64)]) {
                 return;
             }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rivermark_commands::command::MessageId;
+use rivermark_commands::query::ReplySize;
 use rivermark_commands::{Outcome, Query};
 use rivermark_types::NodeId;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::leader_tracker::{LEADER_SILENCE_TIMEOUT, LeaderSearch, LeaderTracker};
 use super::polling::poll;
@@ -32,6 +33,8 @@ pub(super) async fn query(
         // it, its own attempts may be what keeps the leader busy.
         let leader_is_busy = async {
             sleep(LEADER_SILENCE_TIMEOUT).await;
+            let since = Instant::now() - LEADER_SILENCE_TIMEOUT;
+            let _overdue = queries.iter().any(is_of_client).then(|| tracker.unanswered.register(since));
             let reasons: &[Busy] = if was_overloaded.load(Ordering::Relaxed) {
                 &[Busy::WithScripts]
             } else {
@@ -50,6 +53,11 @@ pub(super) async fn query(
             }
         }
     }
+}
+
+/// The node's own queries may wait for something to happen.
+fn is_of_client(query: &Query) -> bool {
+    query.reply_size() != ReplySize::Unknown || matches!(query, Query::ReadIndex)
 }
 
 /// Waits until a move has no reservation at the tracker's shard any more. False if the move makes no progress.

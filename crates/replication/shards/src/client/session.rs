@@ -22,6 +22,7 @@ use super::leader_tracker::{LEADER_SILENCE_TIMEOUT, LeaderSearch, LeaderTracker}
 use super::queries::reservation_ends;
 use super::session_ids::SessionIds;
 use super::submitted::{ClientOptions, Reply, Unavailable};
+use super::unanswered::Overdue;
 use super::window::{Attempt, Step, Window};
 use crate::counters::Counters;
 use crate::endpoint::{Busy, ProposeAnswer, Refusal};
@@ -90,6 +91,10 @@ struct Task {
     busy_check: Option<BoxFuture<'static, ()>>,
     /// When it last said so. The time before that does not count towards the timeout.
     busy_at: Instant,
+    /// When the leader last answered a part.
+    answered_at: Instant,
+    /// Set while callers wait for a leader that is silent or refuses.
+    overdue: Option<Overdue>,
     /// When the window last sent or received something.
     active: Instant,
     /// Fires when something is due, or earlier, because it is never postponed.
@@ -133,6 +138,8 @@ impl Task {
             leader_lookup: None,
             busy_check: None,
             busy_at: now,
+            answered_at: now,
+            overdue: None,
             active: now,
             timer: Box::pin(tokio::time::sleep_until(now + REFRESH)),
             tracker,
@@ -173,6 +180,10 @@ impl Task {
                     self.busy_at = Instant::now();
                 }
                 SessionEvent::Timer => self.timer_fired(),
+            }
+            if self.overdue.is_some() || self.pace != Pace::Streaming || self.leader_lookup.is_some() {
+                let since = self.window.oldest().map(|oldest| oldest.max(self.answered_at).max(self.busy_at));
+                self.overdue = since.map(|since| self.tracker.unanswered.register(since));
             }
         }
         self.close().await;
@@ -308,6 +319,8 @@ impl Task {
         self.busy_check = None;
         self.pace = Pace::Streaming;
         self.active = Instant::now();
+        self.answered_at = self.active;
+        self.overdue = None;
         self.search.succeeded(&self.tracker);
     }
 

@@ -4,26 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rivermark_cluster::settings::Redirects;
-use rivermark_inspect::Text;
 use rivermark_inspect::status::Finding;
 use rivermark_output::human;
 use rivermark_server::clients::pubsub::Subscribers;
 use rivermark_server::clients::sentinel::Sentinel;
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::telemetry::Telemetry;
-use rivermark_server::telemetry::crossings::Crossing;
 use rivermark_shards::{Counters, RefusalCause, ScriptRefusal};
 use rivermark_wire::peer::NodeStatus;
+
+use super::leaders::PASSED_OVER;
+use super::refusals::{self, HINT_PREFIX, RefusalLog};
 
 const LOG_TARGET: &str = "rivermark_server::health::checks::clients";
 const NOTIFICATION_PREFIXES: [&str; 5] =
     ["__keyspace@", "__keyevent@", "__keyspace*", "__keyevent*", "__key*"];
 /// How many master names or scripts a hint lists.
 const NAMES_MAX: usize = 4;
-/// The kind of the hint that clients get CROSSSLOT.
-pub const CROSSSLOT_HINT: &str = "crossslot";
-const REFUSED_COMMANDS: &str = "refused-commands";
 const REFUSED_SCRIPTS: &str = "refused-scripts";
 /// The hint about the cache of scripts comes when the loaded ones take this much of it.
 const CACHE_HINT_PERCENT: usize = 75;
@@ -36,6 +33,7 @@ pub struct ClientHints {
     counters: Arc<Counters>,
     /// The kinds that have been logged.
     logged: Mutex<BTreeSet<String>>,
+    refusal_log: Mutex<RefusalLog>,
 }
 
 impl ClientHints {
@@ -46,29 +44,35 @@ impl ClientHints {
         telemetry: Arc<Telemetry>,
         counters: Arc<Counters>,
     ) -> Self {
-        let hints = Self { cluster, sentinel, subscribers, telemetry, counters, logged: Mutex::default() };
+        let hints = Self {
+            cluster,
+            sentinel,
+            subscribers,
+            telemetry,
+            counters,
+            logged: Mutex::default(),
+            refusal_log: Mutex::default(),
+        };
         hints.check();
         hints
     }
 
     /// Returns the hints that apply now, and logs the first of each kind.
     pub fn check(&self) -> Vec<Finding> {
-        let hints: Vec<_> = [
-            self.master_names(),
-            self.notifications(),
-            self.crossings(),
-            self.refused_commands(),
-            self.refused_scripts(),
-            self.script_cache(),
-        ]
-        .into_iter()
-        .flatten()
-        .collect();
+        let mut hints: Vec<_> =
+            [self.master_names(), self.notifications(), self.refused_scripts(), self.script_cache()]
+                .into_iter()
+                .flatten()
+                .collect();
         for Finding { kind, what, advice, .. } in &hints {
             if self.logged.lock().insert(kind.clone()) {
                 tracing::warn!(target: LOG_TARGET, advice, "{what}");
             }
         }
+        let node = self.cluster.id();
+        let episodes = self.telemetry.refusals.episodes();
+        hints.extend(refusals::hints(node, &self.cluster.topology(), &episodes));
+        self.refusal_log.lock().update(node, &self.telemetry.refusals, &episodes, &hints);
         hints
     }
 
@@ -89,45 +93,6 @@ impl ClientHints {
         let advice =
             "give each program its own database with SELECT and deny it FLUSHALL, or give it its own cluster";
         (names.len() > 1).then(|| Finding::new("sentinel-names", what, advice))
-    }
-
-    fn refused_commands(&self) -> Option<Finding> {
-        let counts = self.telemetry.stats.absent();
-        if counts.is_empty() {
-            return None;
-        }
-        let what = format!(
-            "clients have sent commands that Rivermark does not have: {}",
-            human::command_counts(counts)
-        );
-        let advice = "a library may hide the error, so check the programs that send them. CONFIG RESETSTAT on this node clears the counts";
-        Some(Finding::new(REFUSED_COMMANDS, what, advice))
-    }
-
-    fn crossings(&self) -> Option<Finding> {
-        let Crossing { command, names, count, .. } = self.telemetry.crossings.latest()?;
-        let topology = self.cluster.topology();
-        let remedy = if topology.settings().redirects() != Redirects::Forward {
-            "give the keys the same hash tag, as in {order}:new and {order}:done, which `cluster-redirects` requires"
-        } else if topology.slot_owners().count() > 1 {
-            "run `rivermark cluster reshard 1`, which most job queues need, or give the keys the same hash tag, as in {order}:new and {order}:done"
-        } else {
-            return None;
-        };
-        let keys = match names {
-            Some([one, other]) => format!("the keys \"{}\" and \"{}\"", Text::of(one), Text::of(other)),
-            None => "keys of several shards".to_owned(),
-        };
-        let what = format!(
-            "clients get CROSSSLOT ({} so far), most recently for {} with {keys}",
-            human::count(count),
-            command.to_uppercase()
-        );
-        let advice = format!(
-            "{remedy}. A library may hide the error. The hint ends ten minutes after the last one, or with CONFIG RESETSTAT on node {}",
-            self.cluster.id()
-        );
-        Some(Finding::new(CROSSSLOT_HINT, what, advice))
     }
 
     fn refused_scripts(&self) -> Option<Finding> {
@@ -192,14 +157,14 @@ fn advice_for(cause: RefusalCause) -> String {
     }
 }
 
-/// One hint of each kind, from the first node or router that has it. Each of them counts its own refused commands and scripts.
+/// One hint of each kind, from the first node or router that has it. Each of them counts its own refusals and failures.
 pub(crate) fn reported<'a>(responses: impl Iterator<Item = &'a NodeStatus>) -> Vec<Finding> {
     let mut by_kind = BTreeMap::new();
     for response in responses {
         let of_routers = response.routers.iter().map(|router| (router.node, &router.hints));
         for (node, hints) in [(response.id, &response.hints)].into_iter().chain(of_routers) {
             for hint in hints {
-                let owner = if [REFUSED_COMMANDS, REFUSED_SCRIPTS].contains(&&*hint.kind) {
+                let owner = if hint.kind.starts_with(HINT_PREFIX) || hint.kind == PASSED_OVER {
                     Some(node)
                 } else {
                     None

@@ -65,6 +65,11 @@ pub const SERIES: &[Series] = &[
     gauge("rivermark_peers_unreachable", "Peers that this node cannot reach."),
     gauge("rivermark_cluster_health", "1 for the cluster's health state at this node's last check."),
     gauge("rivermark_cluster_findings", "Current cluster health problems, by kind."),
+    gauge("rivermark_cluster_hints", "Current hints of the cluster's status, by kind."),
+    counter(
+        "rivermark_refusals_total",
+        "Refusals, disconnections and long waits of this node's clients, by cause and user.",
+    ),
     gauge(
         "rivermark_goal_steps_left",
         "Joins, moves, migrations and removals until the cluster reaches its goal.",

@@ -10,6 +10,7 @@ use crate::clients::Clients;
 use crate::clients::access::{AclLog, Reason};
 use crate::clients::pubsub::Subscribers;
 use crate::telemetry::Telemetry;
+use crate::telemetry::refusals::Cause;
 use crate::telemetry::stats::{CommandStats, Stats};
 
 /// The default of `latency-tracking-info-percentiles` in Redis.
@@ -33,7 +34,7 @@ pub(super) fn stats(
         ("total_net_output_bytes", stats.output_bytes.get().to_string()),
         ("instantaneous_input_kbps", kib(now.input_bytes)),
         ("instantaneous_output_kbps", kib(now.output_bytes)),
-        ("rejected_connections", stats.rejected_connections.get().to_string()),
+        ("rejected_connections", telemetry.refusals.rejected_connections().to_string()),
         ("expired_keys", counters.expired_keys.counted().to_string()),
         ("evicted_keys", "0".to_owned()),
         ("keyspace_hits", counters.key_hits.counted().to_string()),
@@ -49,7 +50,10 @@ pub(super) fn stats(
         ("total_error_replies", stats.total_errors().to_string()),
         ("total_reads_processed", stats.reads.get().to_string()),
         ("total_writes_processed", stats.writes.get().to_string()),
-        ("client_output_buffer_limit_disconnections", stats.slow_client_disconnects.get().to_string()),
+        (
+            "client_output_buffer_limit_disconnections",
+            telemetry.refusals.counted(Cause::OutputLimit).to_string(),
+        ),
     ])
 }
 

@@ -10,6 +10,7 @@ use rivermark_protocol::commands::{resolve, table};
 use crate::clients::Client;
 use crate::clients::access::{Context, audit};
 use crate::node::Node;
+use crate::telemetry::refusals::Cause;
 use crate::telemetry::slow_log::SlowLogArgs;
 
 /// The commands that a script may call only while its shard has all slots.
@@ -18,13 +19,14 @@ const KEYSPACE_COMMANDS: [&str; 6] = ["KEYS", "SCAN", "RANDOMKEY", "DBSIZE", "FL
 /// Takes the reports out of the outcomes of scripts, and records them.
 pub fn take<'a>(node: &Node, client: &Client, outcomes: impl IntoIterator<Item = &'a mut Outcome>) {
     for outcome in outcomes {
-        let crossings = &node.telemetry.crossings;
+        let crossslot =
+            |keys| node.telemetry.refusals.record_crossslot(client.account().name(), "eval", keys);
         match outcome {
             Outcome::Script(script) => record(node, client, &std::mem::take(&mut script.report)),
             Outcome::Rejected(Rejection::ScriptUsesOtherShard(keys)) => {
-                crossings.record("eval", Some([keys.0.name(), keys.1.name()]));
+                crossslot(Some([keys.0.name(), keys.1.name()]));
             }
-            Outcome::Rejected(Rejection::ScriptCrossesShards { .. }) => crossings.record("eval", None),
+            Outcome::Rejected(Rejection::ScriptCrossesShards { .. }) => crossslot(None),
             _ => {}
         }
     }
@@ -43,7 +45,7 @@ fn record(node: &Node, client: &Client, report: &ScriptReport) {
                 telemetry.colocation.record_keyspace(command);
             }
         } else if let Some(name) = table::find_absent(&count.name) {
-            telemetry.stats.refuse_absent(name, count.rejected);
+            telemetry.refusals.record_missing_command(client.account().name(), name, count.rejected);
         }
     }
     for call in &report.calls {
@@ -80,7 +82,7 @@ fn record_call(node: &Node, client: &Client, call: &TracedCall) {
     let telemetry = &node.telemetry;
     if telemetry.monitors.any() {
         let result = telemetry.monitors.broadcast(spec, &request, "lua", call.database.get());
-        telemetry.stats.slow_client_disconnects.add(result.disconnected);
+        telemetry.refusals.count(Cause::OutputLimit, result.disconnected);
     }
     if telemetry.is_slow(elapsed) {
         telemetry.record_slow(vec![SlowLogArgs::keep(spec, request)], elapsed, client);
