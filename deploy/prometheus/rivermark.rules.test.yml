@@ -502,3 +502,27 @@ tests:
               summary: "The archive has no recent point (cluster east)"
               description: "`rivermark cluster status` shows the age and the cause."
       - { alertname: RivermarkArchiveBehind, eval_time: 12m, exp_alerts: [] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_cluster_findings{instance="a", kind="unserved-maxclients"}', values: _ 1x7 }
+      - { series: 'rivermark_cluster_findings{instance="a", kind="drained"}', values: 1x8 }
+      - { series: 'rivermark_cluster_hints{instance="a", kind="passwords-differ"}', values: 1x12 }
+      - { series: 'rivermark_cluster_hints{instance="a", kind="crossslot"}', values: 1x12 }
+    alert_rule_test:
+      - { alertname: RivermarkClientsUnserved, eval_time: 1m, exp_alerts: [] }
+      - { alertname: RivermarkCredentialsWrong, eval_time: 9m, exp_alerts: [] }
+      - alertname: RivermarkClientsUnserved
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, kind: "unserved-maxclients" }
+            exp_annotations:
+              summary: "Clients are refused or kept waiting: unserved-maxclients"
+              description: "`rivermark cluster status` names the node, the users and the fix."
+      - alertname: RivermarkCredentialsWrong
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, kind: "passwords-differ" }
+            exp_annotations:
+              summary: "A password or the cluster secret does not protect the data: passwords-differ"
+              description: "`rivermark cluster status` names the nodes and the fix."

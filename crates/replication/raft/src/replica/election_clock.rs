@@ -53,6 +53,8 @@ pub(crate) struct ElectionClock {
     /// The last term in which this replica began a leadership transfer, and the number of ticks since.
     transfer: Mutex<Option<(Term, u32)>>,
     last_contact: Mutex<Option<Contact>>,
+    /// The last term that this replica has ended because it could not serve.
+    given_up: Mutex<Option<Term>>,
     pub(crate) suspensions: Mutex<BTreeSet<Suspension>>,
     /// Locked while the leader steps down, which takes as long as its log needs to store a vote.
     pub(crate) stepping_down: tokio::sync::Mutex<()>,
@@ -81,6 +83,15 @@ impl ElectionClock {
         } else {
             (last.term == contact.term && contact.at - last.at >= election_timeout).then_some(Lapse::Absent)
         }
+    }
+
+    pub(crate) fn note_giving_up(&self, term: Term) {
+        *self.given_up.lock() = Some(term);
+    }
+
+    /// Whether the replica has given up its shard, and has not heard from another leader since.
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.last_contact.lock().is_some_and(|last| last.leads && Some(last.term) == *self.given_up.lock())
     }
 
     /// Whether this is a leader that has lost its quorum, and so cannot know whether another one has been elected. A

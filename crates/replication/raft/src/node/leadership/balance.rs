@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rivermark_cluster::leader_targets;
+use rivermark_cluster::{NodeState, leader_targets};
 use rivermark_tasks::Ticker;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
+use crate::node::leadership::failures::REPEAT_WITHIN;
 use crate::node::leadership::handover::HANDOVER_AFTER;
 use crate::node::lifetime::Lifetime;
 use crate::node::peers::node_info::NodeInfo;
@@ -72,7 +73,8 @@ impl LeaderBalancer {
                 let targets = targets.get_or_insert_with(|| {
                     leader_targets(&self.view.topology(), &observed.leaders, &observed.may_lead)
                 });
-                if self.move_all(targets).await {
+                let is_unsettled = since.elapsed() < REPEAT_WITHIN && self.has_failing_peer();
+                if self.move_all(targets, is_unsettled).await {
                     since = Instant::now();
                 }
             }
@@ -93,8 +95,20 @@ impl LeaderBalancer {
         Observation { epoch: topology.epoch(), may_lead: may_lead(reachable, &avoiding), leaders }
     }
 
+    fn has_failing_peer(&self) -> bool {
+        self.view.peers.info().values().any(|peer| peer.condition.avoids_leadership)
+    }
+
+    /// Whether a move only evens out the load. While a node keeps failing, each of its failures would cost such moves too.
+    fn is_optional(&self, shard: ShardId, target: NodeId) -> bool {
+        let topology = self.view.topology();
+        let may_keep = !self.info.borrow().condition.avoids_leadership
+            && topology.node(self.node).is_some_and(|node| node.state == NodeState::Active);
+        may_keep && topology.replicas(shard).first() != Some(&target)
+    }
+
     /// Moves the shards that are led here and should be led elsewhere. Returns whether there were any.
-    async fn move_all(&self, targets: &[(ShardId, NodeId)]) -> bool {
+    async fn move_all(&self, targets: &[(ShardId, NodeId)], skips_optional: bool) -> bool {
         if self.lifetime.is_draining() {
             return false;
         }
@@ -105,6 +119,9 @@ impl LeaderBalancer {
             let Some(replica) = self.hosted.get(shard).filter(|replica| replica.is_leader()) else {
                 continue;
             };
+            if skips_optional && self.is_optional(shard, target) {
+                continue;
+            }
             // A stalled leader hands over by itself, if that helps. Otherwise the stall would only begin again, and be reported later.
             let is_stalled = self.info.borrow().condition.stalls.of_shard(shard).current >= HANDOVER_AFTER;
             if is_stalled

@@ -29,6 +29,9 @@ use crate::transport::Peers;
 /// How many election timeouts a replica waits before it checks whether an election can succeed, and before it campaigns although it
 /// is stalled. The others campaign after at most two.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
+/// A leader that has given up has the longest log, so it would win any election that it entered. It has checked that the others
+/// are a majority, and lets them try several times.
+const GIVEN_UP_TIMEOUTS: u32 = 8;
 
 pub(crate) struct ElectionMonitor {
     pub(crate) node: NodeId,
@@ -169,6 +172,7 @@ impl ElectionMonitor {
             replica.voters().iter().any(|voter| Some(*voter) != leader && is_fit(voter))
         };
         match own.fitness(replica.shard) {
+            _ if replica.election_clock.has_given_up() => self.ticks_in(GIVEN_UP_TIMEOUTS),
             Fitness::Stalled => self.ticks_in(ELECTION_TIMEOUTS_MAX),
             Fitness::PassedOver if has_fitter_follower() => self.ticks_in(ELECTION_TIMEOUTS_MAX - 1) + 1,
             Fitness::PassedOver | Fitness::Fit => 0,

@@ -209,11 +209,14 @@ async fn hand_over(replica: Arc<Replica>, handover: Handover, cause: String) {
         return;
     }
     match handover {
-        Handover::StepDown => transfer::step_down(replica, term, &cause).await,
+        Handover::StepDown => {
+            replica.election_clock.note_giving_up(term);
+            transfer::step_down(replica, term, &cause).await;
+        }
         Handover::Transfer(targets) => {
             for target in targets {
                 if replica.transfer_leadership(target).await.is_ok() {
-                    tracing::warn!(shard = %replica.shard, %target, cause, "the leader has stalled; transferring leadership");
+                    tracing::warn!(shard = %replica.shard, %target, cause, "the leader has stalled or cannot be reached; transferring leadership");
                     return;
                 }
             }
