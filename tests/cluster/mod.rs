@@ -34,6 +34,7 @@ mod shutdown;
 mod slow_leader;
 mod tls;
 mod trims;
+mod unserved;
 pub(crate) mod upgrade;
 mod users;
 mod values;

@@ -11,7 +11,7 @@ use super::Finding;
 use crate::clients::connect;
 use crate::final_checks::{ask, retry, send};
 
-const PATIENCE: Duration = Duration::from_millis(300);
+const WORKER_TIMEOUT: Duration = Duration::from_millis(300);
 /// By then, a leader without followers has stepped down.
 const OUTAGE_NOTICED: Duration = Duration::from_secs(3);
 /// Longer than a node retries a command.
@@ -23,11 +23,11 @@ pub async fn leave_during_pop(node: u64, round: u64) -> Finding {
     let mut worker = connect(node).await?;
     ask(&mut worker, &["RPUSH", &jobs, "job"]).await?;
     ask(&mut worker, &["RPUSH", &marker, "marker"]).await?;
-    sleep(PATIENCE).await;
+    sleep(WORKER_TIMEOUT).await;
     worker.send(format!("LPOP {jobs}\r\nDEL {marker}\r\n").as_bytes()).await?;
-    sleep(PATIENCE).await;
+    sleep(WORKER_TIMEOUT).await;
     drop(worker);
-    sleep(PATIENCE).await;
+    sleep(WORKER_TIMEOUT).await;
     let mut other = connect(node).await?;
     let has_only_job = ask(&mut other, &["EXISTS", &jobs, &marker, &marker]).await? == Wire::Integer(1);
     ask(&mut other, &["DEL", &jobs, &marker]).await?;
@@ -52,11 +52,11 @@ pub async fn leave_during_outage(nodes: u64, down: &RefCell<BTreeSet<u64>>) -> F
         worker.send(requests.as_bytes()).await?;
         workers.push(worker);
     }
-    sleep(PATIENCE).await;
+    sleep(WORKER_TIMEOUT).await;
     // A shard with a single replica may have no outage.
-    let is_served = timeout(PATIENCE / 10, workers[0].reply()).await.is_ok();
+    let is_served = timeout(WORKER_TIMEOUT / 10, workers[0].reply()).await.is_ok();
     drop(workers);
-    sleep(PATIENCE / 3).await;
+    sleep(WORKER_TIMEOUT / 3).await;
     down.take();
     sleep(SETTLED).await;
     let left = retry(&["LLEN", "{left}list"]).await?;

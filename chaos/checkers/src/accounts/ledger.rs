@@ -175,11 +175,13 @@ impl Ledger {
         // A job that XNACK has delayed is in progress, although it may look as if it had never started.
         let is_ordered = view.order_modulus.is_some() && !change.is_importing && before.waiting == 0;
         if view.cursor < before.cursor && is_ordered {
-            let unstarted = before.unstarted.intersection(&ahead).copied();
-            for _ in unstarted.clone() {
+            // A redriven job has its own copy, and does not wait for the cursor.
+            let waits = |id: &EntryId| self.offers.pending.get(id) != Some(&Job::Redriven);
+            let unstarted: Vec<_> = before.unstarted.intersection(&ahead).copied().filter(waits).collect();
+            for _ in &unstarted {
                 self.counts.note(Case::QueuedAhead);
             }
-            self.offers.order.rewind(unstarted, &ahead);
+            self.offers.order.rewind(unstarted.into_iter(), &ahead);
         }
         self.offers.undelivered = ahead;
     }

@@ -56,6 +56,13 @@ pub struct Node {
     pub serving: Arc<Serving>,
 }
 
+/// What a node has of its machine's memory and disk.
+pub struct Resources {
+    pub memory_meter: Arc<dyn MemoryMeter>,
+    pub default_history_memory: u64,
+    pub fs: SharedFileSystem,
+}
+
 impl Node {
     pub fn new(
         config: Config,
@@ -63,9 +70,7 @@ impl Node {
         host: Arc<ShardHost>,
         shard_clients: Arc<ShardClients>,
         certificates: Option<Arc<Certificates>>,
-        memory_meter: Arc<dyn MemoryMeter>,
-        default_history_memory: u64,
-        fs: SharedFileSystem,
+        Resources { memory_meter, default_history_memory, fs }: Resources,
     ) -> Arc<Self> {
         let config = Arc::new(config);
         let cluster = Arc::new(ClusterHandle::new(raft, config.retry_ms_max));

@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 use crate::health::serving;
 use crate::http::{self, console};
 use crate::inspect::ChartCache;
-use crate::node::{Node, coordinator};
+use crate::node::{Node, Resources, coordinator};
 use crate::startup::platform::{Listeners, Platform};
 use crate::startup::running::Running;
 use crate::startup::sampling::{Sampler, sample_cpu, sample_disk, sample_pressure, sample_usage};
@@ -126,9 +126,7 @@ pub fn start_on(
             Arc::clone(&host),
             clients,
             certificates.clone(),
-            memory_meter,
-            default_memory,
-            fs,
+            Resources { memory_meter, default_history_memory: default_memory, fs },
         );
         let console = console::open(&node, secret.as_deref());
 

@@ -1,4 +1,4 @@
-//! Turns the node's table of refusals and long waits into findings, hints and log lines.
+//! Derives findings, hints and log lines from the node's table of refusals and long waits.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -16,10 +16,10 @@ use tokio::time::Instant;
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::failures::REPEAT_WITHIN;
-use crate::node::leadership::handover::HANDOVER_AFTER;
 use crate::node::lifetime::Lifetime;
 use crate::node::peers::node_info::NodeInfo;
 use crate::replica::membership::lag_tracker::LAG_SAMPLE_INTERVAL;
+use crate::replica::status::stall::HANDOVER_AFTER;
 
 /// How long the cluster must be stable before a leader moves.
 const STABLE_FOR: Duration = Duration::from_secs(2);

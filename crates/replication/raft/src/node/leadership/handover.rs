@@ -10,10 +10,8 @@ use rivermark_types::NodeId;
 use crate::node::peers::node_info::Condition;
 use crate::node::peers::probes::Path;
 use crate::replica::Replica;
-use crate::replica::status::stall::{STALL_REPORTED_AFTER, Stall, Work};
+use crate::replica::status::stall::{HANDOVER_AFTER, STALL_REPORTED_AFTER, Stall, Work};
 
-/// Together with the transfer, this keeps the wait of writers under three seconds.
-pub(crate) const HANDOVER_AFTER: Duration = Duration::from_millis(1500);
 /// A write-out whose operations return sooner than this is busy rather than stuck.
 const HUNG_OPERATION: Duration = Duration::from_secs(1);
 /// A path on which a probe is fast carries at least this much, because the probe takes turns with the log's chunks.

@@ -102,6 +102,7 @@ async fn is_gone(replica: &Replica, voter: ReplicaId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::tests::{node, topology};
 
     #[test]
     fn unreachable_nodes_are_named() {
@@ -112,6 +113,17 @@ mod tests {
         assert_eq!(describe(&[]), "nodes 2, 3 do not answer node 1");
         assert_eq!(describe(&[3]), "node 2 does not answer node 1");
         assert_eq!(describe(&[2, 3]), "no leader answered in time");
+    }
+
+    #[test]
+    fn a_shard_that_is_being_created_has_lost_nothing() {
+        let topology = topology(7, &[node(1, "a:1")], 1);
+        let can_lose =
+            |shard, has_had_leader| can_lose_replicas(&topology, ShardId::new(shard), has_had_leader);
+        assert!(can_lose(1, false), "the topology knows that it has had a leader");
+        assert!(can_lose(2, true) && !can_lose(2, false));
+        assert!(!can_lose_replicas(&Topology::default(), ShardId::METADATA, false));
+        assert!(can_lose_replicas(&Topology::default(), ShardId::METADATA, true));
     }
 
     #[test]

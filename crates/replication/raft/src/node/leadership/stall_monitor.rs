@@ -15,13 +15,15 @@ use tokio::time::Instant;
 use crate::node::cluster_view::ClusterView;
 use crate::node::leadership::failures::Failure;
 use crate::node::leadership::handover::{
-    HANDOVER_AFTER, Handover, StalledLeader, decide_unreachable, followers, is_unreachable, writers_wait,
+    Handover, StalledLeader, decide_unreachable, followers, is_unreachable, writers_wait,
 };
 use crate::node::leadership::transfer;
 use crate::node::peers::node_info::{Condition, NodeStalls};
 use crate::node::peers::probes::{Path, Probes};
 use crate::replica::Replica;
-use crate::replica::status::stall::{STALL_REPORTED_AFTER, Stall, StallReport, StallTimer, Work};
+use crate::replica::status::stall::{
+    HANDOVER_AFTER, STALL_REPORTED_AFTER, Stall, StallReport, StallTimer, Work,
+};
 
 /// Peers learn of stalls in steps of this length, from the second step up to [`ANNOUNCED_MAX`]. Each step is a message to each.
 const STEP_MS: u128 = 250;

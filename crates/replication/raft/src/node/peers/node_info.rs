@@ -6,8 +6,7 @@ use std::time::Duration;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::raft as wire;
 
-use crate::node::leadership::handover::HANDOVER_AFTER;
-use crate::replica::status::stall::Stall;
+use crate::replica::status::stall::{HANDOVER_AFTER, Stall};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeInfo {

@@ -9,6 +9,8 @@ use rivermark_types::NodeId;
 
 /// A stall of this length is a finding, and fails probes.
 pub const STALL_REPORTED_AFTER: Duration = Duration::from_secs(5);
+/// A leader hands over after a stall of this length. Together with the transfer, that keeps the wait of writers under three seconds.
+pub(crate) const HANDOVER_AFTER: Duration = Duration::from_millis(1500);
 /// A replica whose stalls come and go has not recovered.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 
