@@ -7,7 +7,7 @@ use std::time::Duration;
 use rivermark_tests::cluster::http_get;
 use rivermark_tests::keys::run;
 use rivermark_tests::{Cluster, Connection, Reply};
-use rustix::process::Signal;
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use serde_json::Value;
 
 /// The text of a finding or a hint.
@@ -122,4 +122,23 @@ fn a_node_gets_its_shard_back_after_one_restart_but_not_after_two() {
     });
     sleep(Duration::from_secs(4));
     assert_ne!(cluster.status(0)["shards"][1]["leader"], 1);
+}
+
+#[test]
+fn a_node_that_cannot_accept_connections_degrades_the_cluster() {
+    let cluster = Cluster::start(3, 1);
+    cluster.wait_until_balanced();
+    let pid = Pid::from_raw(cluster.pid(1).try_into().expect("a process id"));
+    let limit = |current| {
+        prlimit(pid, Resource::Nofile, Rlimit { current, ..getrlimit(Resource::Nofile) }).expect("set")
+    };
+    let before = limit(Some(8));
+    let mut waiting = cluster.connect(1);
+    cluster.wait_until("the finding", |it| {
+        reported(it, "findings", "unserved-accept").is_some_and(|what| what.contains("Too many open files"))
+    });
+    limit(before.current);
+    assert!(!run(&mut waiting, "PING").is_error());
+    let log = fs::read_to_string(cluster.data().join("node-2.log")).expect("a log");
+    assert!(log.matches("cannot accept connections").count() <= 3, "{log}");
 }

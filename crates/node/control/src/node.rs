@@ -13,7 +13,7 @@ use rivermark_fs::SharedFileSystem;
 use rivermark_raft::RaftNode;
 use rivermark_server::clients::Clients;
 use rivermark_server::clients::access::Access;
-use rivermark_server::clients::pubsub::PubSub;
+use rivermark_server::clients::pubsub::{Disconnection, PubSub};
 use rivermark_server::clients::sentinel::Sentinel;
 use rivermark_server::clients::spool_space::SpoolSpace;
 use rivermark_server::cluster::handle::ClusterHandle;
@@ -78,13 +78,16 @@ impl Node {
         let lifetime: Arc<ShutdownSignals> = Arc::default();
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
         let counted = Arc::clone(&telemetry);
-        let count_slow = Box::new(move |count| counted.refusals.count(Cause::OutputLimit, count));
+        let count_disconnected = Box::new(move |reason, count| match reason {
+            Disconnection::TooSlow => counted.refusals.count(Cause::OutputLimit, count),
+            Disconnection::Gap => counted.refusals.count(Cause::MissedMessages, count),
+        });
         let pubsub = Arc::new(PubSub::new(
             Arc::clone(&config),
             Arc::clone(&cluster),
             &host,
             Arc::clone(&clients.reply_budget),
-            count_slow,
+            count_disconnected,
         ));
         let sentinel = Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0));
         let spools = Arc::new(SpoolSpace::new(fs, config.data_dir.clone()));

@@ -40,7 +40,7 @@ fn a_hangup_does_not_end_a_node() {
 }
 
 #[test]
-fn a_stop_unblocks_readers() {
+fn a_stop_closes_blocked_readers_without_a_reply() {
     let (mut server, _file) = patient_server();
     let mut reader = server.connect();
     let mut other = server.connect();
@@ -48,7 +48,7 @@ fn a_stop_unblocks_readers() {
     other.wait_for_blocked(1);
     let (status, took) = server.terminate();
     assert!(status.success() && took < SHUTDOWN_TIMEOUT, "{status} {took:?}");
-    assert!(reader.read_to_end().starts_with("-UNBLOCKED "));
+    assert_eq!(reader.read_to_end(), "");
 }
 
 #[test]

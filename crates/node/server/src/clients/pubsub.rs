@@ -25,4 +25,5 @@ mod subscriptions;
 pub use subscribers::{Receives, Subscribers};
 pub use subscriptions::Subscriptions;
 
+pub use self::local::Disconnection;
 pub use self::service::PubSub;

@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::process::linger::linger;
 use crate::process::socket::{AnyListener, AnySocket, Listener};
 use crate::security::tls::{Certificates, Handshakes, perform};
-use crate::telemetry::refusals::Cause;
+use crate::telemetry::refusals::{Cause, Refusal};
 
 /// When the process has no file descriptors left, accepting again immediately would only spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
@@ -100,7 +100,7 @@ async fn next(node: &Node, listener: &dyn Listener) -> Option<(AnySocket, Socket
                 return Some((stream, peer));
             }
             Err(error) => {
-                tracing::warn!(%error, "could not accept client connection");
+                node.telemetry.refusals.record(&Refusal::new(Cause::AcceptFailure, b""), error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

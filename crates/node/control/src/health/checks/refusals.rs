@@ -141,7 +141,8 @@ pub(super) fn is_explained(
     };
     refuses_writes && is(Cause::NoRoom)
         || is(Cause::NoAnswer) && is_of_unused_shard()
-        || is_down && [Cause::NoAnswer, Cause::Failure, Cause::LongWait].into_iter().any(is)
+        || is_down
+            && [Cause::NoAnswer, Cause::Failure, Cause::LongWait, Cause::MissedMessages].into_iter().any(is)
 }
 
 /// Logs each cause when it first occurs, and then at most once a minute while it goes on.

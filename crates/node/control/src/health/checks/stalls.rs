@@ -21,7 +21,7 @@ pub(super) fn check_replica(shard: &ShardStatus, replica: &ReplicaReport) -> Opt
     let detail = format!("has applied nothing for {} s: {}", stall.for_ms / 1000, stall.cause);
     if shard.leader == Some(node) {
         let what = format!("shard {id} takes no writes, because its leader, node {node}, {detail}");
-        let advice = format!("{CHECK_DISK}. No other replica can take over, so check those too");
+        let advice = "check that node's disk, its network and its log. No other replica can take over, so check those too";
         return Some(Finding::new(SHARD_STALLED, what, advice).on(stall.awaited.unwrap_or(node)));
     }
     // A leader that has lost its quorum or was replaced is covered by other findings.

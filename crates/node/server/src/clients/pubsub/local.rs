@@ -37,9 +37,19 @@ pub(super) struct Local {
     pub subscribers: Arc<Subscribers>,
     pub remote_counts: RemoteCounts,
     pub budget: Arc<ReplyBudget>,
-    /// Is told how many subscribers were disconnected for being too slow.
-    pub count_slow: Box<dyn Fn(u64) + Send + Sync>,
+    pub count_disconnected: CountDisconnected,
 }
+
+/// Why subscribers were disconnected.
+#[derive(Clone, Copy, Debug)]
+pub enum Disconnection {
+    TooSlow,
+    /// They may have missed a message.
+    Gap,
+}
+
+/// Is told how many subscribers were disconnected, which may be none.
+pub type CountDisconnected = Box<dyn Fn(Disconnection, u64) + Send + Sync>;
 
 /// How long a call may take whose receiver passes it on so many times. Each hop waits longer than those behind it.
 pub(super) fn timeout(request: &PubSubRequest, hops: u32) -> Duration {
@@ -68,6 +78,11 @@ impl Local {
         self.subscribers.receivers(message) + self.remote_counts.receivers(message)
     }
 
+    /// Disconnects the clients that have subscribed by the time of a gap.
+    pub fn close_at_gap(&self, at: tokio::time::Instant) {
+        (self.count_disconnected)(Disconnection::Gap, self.subscribers.close_at_gap(at));
+    }
+
     /// Carries out a request for this process's own clients.
     pub async fn deliver(&self, request: &PubSubRequest) -> PubSubResponse {
         let limit = self.config.client_output_buffer_limit.get().pubsub();
@@ -79,7 +94,7 @@ impl Local {
         for message in &request.messages {
             let delivered = self.subscribers.deliver(message, &limit).await;
             response.receivers.push(delivered.receivers);
-            (self.count_slow)(delivered.too_slow);
+            (self.count_disconnected)(Disconnection::TooSlow, delivered.too_slow);
             steps += delivered.steps;
             if steps >= YIELD_STEPS {
                 steps = 0;

@@ -98,7 +98,7 @@ impl NodePart {
             let reached = self.call_all(&others, &PubSubRequest::default()).await.len();
             failed = if reached < needed { failed + 1 } else { 0 };
             if failed >= FAILED_POLLS_MAX {
-                self.local.subscribers.close_at_gap(Instant::now());
+                self.local.close_at_gap(Instant::now());
                 self.listeners.clear();
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -237,7 +237,7 @@ impl NodePart {
     }
 
     fn close_at_gap(&self, at: Instant, now: Instant) {
-        self.local.subscribers.close_at_gap(at);
+        self.local.close_at_gap(at);
         let gap = Some(Gap { age_us: Some(age_us(at, now)), ..Gap::default() });
         // Each router gets it before any later message, or its call ends.
         drop(self.listeners.ask(&PubSubRequest { gap, ..PubSubRequest::default() }, Duration::ZERO));

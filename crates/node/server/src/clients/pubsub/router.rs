@@ -63,7 +63,7 @@ impl RouterPart {
                 self.is_listening.send_replace(true);
                 self.serve(requests, &responses).await;
                 self.is_listening.send_replace(false);
-                subscribers.close_at_gap(Instant::now());
+                self.local.close_at_gap(Instant::now());
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -86,7 +86,7 @@ impl RouterPart {
     ) {
         while let Some(Ok(request)) = requests.next().await {
             if let Some(at) = request.gap.and_then(|gap| time_of(&gap, Instant::now())) {
-                self.local.subscribers.close_at_gap(at);
+                self.local.close_at_gap(at);
             }
             _ = responses
                 .send(ListenerMessage { hello: None, response: Some(self.local.deliver(&request).await) });

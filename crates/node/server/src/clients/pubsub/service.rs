@@ -15,6 +15,7 @@ use rivermark_shards::ShardHost;
 use rivermark_wire::peer::{PubSubRequest, PubSubResponse, SubscriberCount, SubscriptionQuery};
 use tokio_util::sync::CancellationToken;
 
+use super::local::CountDisconnected;
 use super::local::{Local, publication};
 use super::node::NodePart;
 use super::router::RouterPart;
@@ -39,13 +40,12 @@ enum Part {
 }
 
 impl PubSub {
-    /// `count_slow` is told how many subscribers were disconnected for being too slow.
     pub fn new(
         config: Arc<Config>,
         cluster: Arc<ClusterHandle>,
         host: &ShardHost,
         budget: Arc<ReplyBudget>,
-        count_slow: Box<dyn Fn(u64) + Send + Sync>,
+        count_disconnected: CountDisconnected,
     ) -> Self {
         let local = Arc::new(Local {
             config,
@@ -53,7 +53,7 @@ impl PubSub {
             subscribers: Arc::default(),
             remote_counts: Default::default(),
             budget,
-            count_slow,
+            count_disconnected,
         });
         // The node owns the host, so the host must not own the node.
         let counting = Arc::downgrade(&local);

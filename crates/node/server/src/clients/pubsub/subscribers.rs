@@ -93,15 +93,17 @@ impl Subscribers {
         }
     }
 
-    /// Disconnects those who have subscribed by the time of a gap.
-    pub(super) fn close_at_gap(&self, at: Instant) {
+    /// Disconnects those who have subscribed by the time of a gap. Returns how many they are.
+    pub(super) fn close_at_gap(&self, at: Instant) -> u64 {
         let mailboxes = self.mailboxes.borrow();
         let affected = mailboxes
             .values()
             .filter(|(since, _)| *since <= at && !mutants::is_on(Mutant::HideMissedMessages));
-        if let subscribers @ 1.. = affected.filter(|(_, mailbox)| mailbox.close()).count() {
+        let subscribers = affected.filter(|(_, mailbox)| mailbox.close()).count() as u64;
+        if subscribers > 0 {
             tracing::warn!(subscribers, "closing subscribers that may have missed a message");
         }
+        subscribers
     }
 
     /// Resolves when any client takes published messages.

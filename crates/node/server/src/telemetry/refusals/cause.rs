@@ -45,6 +45,10 @@ macro_rules! causes {
 causes! {
     MaxClients("maxclients", Finding, "cannot connect, because the node has reached maxclients",
         "find the program that keeps the connections with CLIENT LIST, or raise `maxclients`"),
+    AcceptFailure("accept", Finding, "cannot connect, because the node cannot accept connections",
+        "raise its limit of open files, or lower `maxclients`"),
+    MissedMessages("messages", Finding, "keep losing their subscriptions, because messages do not reach the node",
+        "check the network from the other nodes to this one, also with large packets"),
     NoRoom("oom", Finding, "cannot add data", "trim or delete streams or values, or add memory or disk space"),
     Overload("overload", Finding, "are refused, because too many commands are waiting",
         "send less, or add nodes and shards"),

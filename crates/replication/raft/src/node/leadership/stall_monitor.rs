@@ -186,6 +186,18 @@ impl StallMonitor {
                 if self.probes.path_to(node) == Path::Broken {
                     return (format!("its log does not get through the network to node {node}"), None);
                 }
+                if self
+                    .view
+                    .peers
+                    .conditions()
+                    .get(&node)
+                    .is_some_and(|of| of.stalls.disk == Stall::default())
+                {
+                    return (
+                        format!("its log takes long to reach node {node}, whose disk is idle"),
+                        Some(node),
+                    );
+                }
                 return (
                     format!("it lacks a quorum, and waits for node {node} to store its log"),
                     Some(node),
