@@ -37,7 +37,6 @@ pub enum Order {
     Follow,
     /// It starts again, and so takes a point. A run is too short for a long interval to end by itself.
     Restart,
-    Stop,
     /// It starts again, stores its last points, and the archive is checked.
     Finish,
 }
@@ -99,7 +98,6 @@ impl Archiver<'_> {
         note(format!("{settings:?}"));
         let counter = || self.ledger.acknowledged.get();
         loop {
-            wait_until(|| self.order.get() != Order::Stop).await;
             let order = self.order.get();
             let killed = async {
                 sleep(ranges::up_to_ms(if rand::random() { 1_500 } else { 8_000 })).await;
@@ -187,6 +185,6 @@ fn check(point: ArchivedPoint) -> Result<Machine> {
         .map_err(|broken| anyhow!("an invariant is broken: {broken}"))?;
     // One more write may have been applied, and not acknowledged yet.
     let bounds = *point.counter.start()..=point.counter.end() + 1;
-    ledger::check_contents(&point.contents, bounds).map_err(anyhow::Error::msg)?;
+    ledger::check_contents(&point.contents, &[bounds]).map_err(anyhow::Error::msg)?;
     Ok(point.contents)
 }

@@ -132,7 +132,7 @@ impl Backups {
                 found.push(format!("breaks an invariant: {broken}"));
             }
             if let Some(bounds) = bounds
-                && let Err(what) = ledger::check_contents(&contents, bounds.clone())
+                && let Err(what) = ledger::check_contents(&contents, std::slice::from_ref(bounds))
             {
                 found.push(format!("is not one instant: {what}"));
             }

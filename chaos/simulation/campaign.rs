@@ -17,7 +17,6 @@ use rivermark_raft::mutants::Mutant;
 use rustix::process::Signal;
 
 use crate::features::{Features, RunId};
-use crate::known_failures::KnownFailure;
 use crate::outcome::{FailureKind, TOTALS_FILE, Totals};
 
 /// This many failures are printed in full; the rest are only named.
@@ -53,9 +52,6 @@ pub struct CampaignArguments {
     /// Stop once every allowed pair of features has been active at the same time. Fails if the seeds end before that.
     #[arg(long)]
     every_pair: bool,
-    /// Stop at the first seed that meets this known failure. Fails if none does.
-    #[arg(long)]
-    known: Option<KnownFailure>,
     /// Inject this bug into the product, and stop at the first seed that detects it. Fails if none does.
     #[arg(long)]
     mutant: Option<Mutant>,
@@ -89,7 +85,7 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
             let index = next.load(Ordering::Relaxed) as usize;
             let is_over = deadline.is_some_and(|deadline| Instant::now() >= deadline)
                 || (arguments.mutant.is_some() && !failed.lock().is_empty())
-                || has_found_all(arguments, &totals.lock());
+                || (arguments.every_pair && totals.lock().pairs.missing().is_empty());
             if is_over || index >= seeds.len() {
                 return Ok(());
             }
@@ -113,15 +109,6 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     failed.sort_by_key(|failed| failed.seed.seed);
     let took = started.elapsed().as_secs_f64();
     let totals = totals.into_inner();
-    let (known, failed): (Vec<_>, Vec<_>) = failed.into_iter().partition(|it| it.kind == FailureKind::Known);
-    for FailedSeed { seed, output, .. } in &known {
-        println!("seed {seed}: known failure: {}", output.lines().nth(1).unwrap_or_default());
-    }
-    if let Some(wanted) = arguments.known
-        && !totals.known_failures.contains(&wanted)
-    {
-        bail!("none of {ran} seeds has met {wanted:?}. If it is fixed, delete it from known_failures.rs");
-    }
     if arguments.every_pair && failed.is_empty() && !totals.pairs.missing().is_empty() {
         bail!(
             "in {ran} seeds, these were never active at the same time: {}",
@@ -138,12 +125,6 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
         Some(mutant) => Ok(print_mutant_summary(mutant, &failed, ran, took)),
         None => Ok(print_summary(&failed, &totals, ran, took)),
     }
-}
-
-/// Whether a search for pairs or for a known failure can end.
-fn has_found_all(arguments: &CampaignArguments, totals: &Totals) -> bool {
-    (arguments.every_pair && totals.pairs.missing().is_empty())
-        || arguments.known.is_some_and(|wanted| totals.known_failures.contains(&wanted))
 }
 
 fn simulate(
@@ -166,14 +147,15 @@ fn simulate(
         println!("deterministic: {}", output.lines().next().unwrap_or_default());
         return Ok(None);
     }
-    let passes = |code| code == Some(0) || code == Some(FailureKind::Known as i32);
-    if code == Some(0) || (arguments.mutant.is_some() && passes(code)) {
+    if code == Some(0) {
         let _ = std::fs::remove_dir_all(directory);
         return Ok(None);
     }
     let kind = code.map_or(Some(FailureKind::Liveness), FailureKind::of_code).unwrap_or(FailureKind::Crash);
     // A stall or a crash counts as detecting the mutant only if the same seed passes without it.
-    if arguments.mutant.is_some() && kind != FailureKind::Safety && !passes(run_one(arguments, seed, None)?.0)
+    if arguments.mutant.is_some()
+        && kind != FailureKind::Safety
+        && run_one(arguments, seed, None)?.0 != Some(0)
     {
         return Ok(None);
     }

@@ -29,6 +29,10 @@ const DEAD_LETTERS: &str = "{b}ledger-dead";
 /// The names that one stream has in turn.
 const NAMES: [&str; 3] = ["{a}rotated", "{a}rotated-again", "{b}rotated"];
 const ROTATED_ENTRIES: i64 = 40;
+/// These are large enough for spans, so a comparison sends only parts of them.
+const SCHEDULE: &str = "{b}ledger-schedule";
+const BACKLOG: &str = "{c}ledger-backlog";
+const COLLECTION_MEMBERS: u64 = 150;
 /// The keys that have no policy, so that a restored copy stays as it is.
 pub const PLAIN_KEYS: [&str; 6] = [ORDERED[0], ORDERED[1], ORDERED[2], COUNTER, LIST, STREAM];
 /// The pause of each writer. The shorter it is, the more writes are in transit at a point.
@@ -48,6 +52,14 @@ impl Ledger {
             send_once(1, &["XGROUP", "CREATE", JOBS, "g", "0", "MKSTREAM"]).await;
         }
         retry(1, &["XGROUP", "SETPOLICY", JOBS, "g", "ACKWAIT", "1h", "DEADLETTER", DEAD_LETTERS]).await;
+        let members = || (0..COLLECTION_MEMBERS).map(|number| number.to_string());
+        let scored: Vec<String> = members().flat_map(|member| [member.clone(), member]).collect();
+        let items: Vec<String> = members().collect();
+        for (command, key, words) in [("ZADD", SCHEDULE, &scored), ("RPUSH", BACKLOG, &items)] {
+            let words: Vec<&str> =
+                [command, key].into_iter().chain(words.iter().map(String::as_str)).collect();
+            send_once(1, &words).await;
+        }
         loop {
             let length = integer(&retry(1, &["XLEN", NAMES[0]]).await);
             if length == ROTATED_ENTRIES {
@@ -75,13 +87,19 @@ impl Ledger {
             never = self.transact() => never,
             never = self.fail_jobs() => never,
             never = self.rename() => never,
+            never = self.change_collections() => never,
         }
     }
 
     pub async fn remove(&self) {
         // Commands that are on their way may yet create keys.
         sleep(RETRY_PAUSE * 10).await;
-        retry(1, &[&["DEL", JOBS, COUNTER, LIST, STREAM, DEAD_LETTERS][..], &ORDERED, &NAMES].concat()).await;
+        retry(
+            1,
+            &[&["DEL", JOBS, COUNTER, LIST, STREAM, DEAD_LETTERS, SCHEDULE, BACKLOG][..], &ORDERED, &NAMES]
+                .concat(),
+        )
+        .await;
     }
 
     fn node(&self) -> u64 {
@@ -142,6 +160,16 @@ impl Ledger {
         .await
     }
 
+    async fn change_collections(&self) -> Infallible {
+        self.repeat(self.pause * 4, async |connection| {
+            let [score, member] = [(); 2].map(|()| rand::random_range(0..COLLECTION_MEMBERS).to_string());
+            ask(connection, &["ZADD", SCHEDULE, &score, &member]).await?;
+            ask(connection, &["LPUSH", BACKLOG, &member]).await?;
+            ask(connection, &["LTRIM", BACKLOG, "0", &COLLECTION_MEMBERS.to_string()]).await.map(drop)
+        })
+        .await
+    }
+
     async fn rename(&self) -> Infallible {
         loop {
             for (from, to) in NAMES.iter().zip(NAMES.iter().cycle().skip(1)) {
@@ -183,7 +211,7 @@ pub async fn check_promoted(node: u64, is_recent: bool) -> Result<(), String> {
 }
 
 /// Makes both checks on the contents of a backup.
-pub fn check_contents(contents: &Machine, bounds: RangeInclusive<u64>) -> Result<(), String> {
+pub fn check_contents(contents: &Machine, bounds: &[RangeInclusive<u64>]) -> Result<(), String> {
     let member = |name| {
         let members = contents
             .key_view(&key(name), contents.last_stamp())
@@ -194,7 +222,7 @@ pub fn check_contents(contents: &Machine, bounds: RangeInclusive<u64>) -> Result
         contents.view_of(&key(name), contents.last_stamp(), &NoBlobs).map_or(0, |view| view.length as i64)
     };
     let numbers = ORDERED.map(|name| member(name).first().and_then(|it| it.score).unwrap_or(0.0) as u64);
-    judge_order(numbers.into(), &[bounds], NAMES.map(length).into())?;
+    judge_order(numbers.into(), bounds, NAMES.map(length).into())?;
     let counter =
         member(COUNTER).first().map_or(0, |it| String::from_utf8_lossy(&it.value).parse().expect("a number"));
     let jobs = key(JOBS);

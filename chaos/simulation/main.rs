@@ -20,7 +20,6 @@ mod goals;
 mod growth;
 mod history;
 mod idempotence;
-mod known_failures;
 mod ledger;
 mod limits;
 mod nemesis;
@@ -79,7 +78,7 @@ const STACK_BYTES: usize = 64 * 1024 * 1024;
 /// Simulates a cluster under faults, and checks what its clients saw.
 #[derive(Parser)]
 enum Arguments {
-    /// Simulate one seed. The exit code says how it failed: 11 crash, 12 liveness, 13 safety, 15 a known failure.
+    /// Simulate one seed. The exit code says how it failed: 11 crash, 12 liveness, 13 safety.
     One(OneArguments),
     /// Simulate many seeds, each in its own process.
     Many(CampaignArguments),
@@ -161,8 +160,7 @@ fn one(arguments: OneArguments) -> Result<ExitCode> {
         );
         return Ok(ExitCode::from(FailureKind::Crash as u8));
     };
-    let known = outcome.known_failure();
-    outcome.failure = panicked.or(outcome.failure).or(known);
+    outcome.failure = panicked.or(outcome.failure);
     if let Some(directory) = out {
         outcome.save(&directory).with_context(|| format!("writing to {}", directory.display()))?;
     }

@@ -1,6 +1,5 @@
 //! The result of a run.
 
-use std::collections::BTreeSet;
 use std::io::{self, BufWriter};
 use std::ops::AddAssign;
 use std::path::Path;
@@ -23,7 +22,6 @@ use crate::cluster::ClusterSpec;
 use crate::features::Feature;
 use crate::features::pairs::Pairs;
 use crate::history::HistoryTotals;
-use crate::known_failures::KnownFailure;
 
 /// The file that has a run's [`Totals`].
 pub const TOTALS_FILE: &str = "totals.json";
@@ -34,7 +32,6 @@ pub struct Totals {
     pub history: HistoryTotals,
     pub audits: AuditCounts,
     pub pairs: Pairs,
-    pub known_failures: BTreeSet<KnownFailure>,
 }
 
 impl AddAssign for Totals {
@@ -42,7 +39,6 @@ impl AddAssign for Totals {
         self.history += other.history;
         self.audits += other.audits;
         self.pairs += other.pairs;
-        self.known_failures.extend(other.known_failures);
     }
 }
 
@@ -59,14 +55,12 @@ pub enum FailureKind {
     Safety = 13,
     /// The same seed gave two different runs.
     Nondeterminism = 14,
-    /// The run has met a [`KnownFailure`], and no other.
-    Known = 15,
 }
 
 impl FailureKind {
     /// The kind that an exit code stands for.
     pub fn of_code(code: i32) -> Option<Self> {
-        [Self::Undecided, Self::Crash, Self::Liveness, Self::Safety, Self::Nondeterminism, Self::Known]
+        [Self::Undecided, Self::Crash, Self::Liveness, Self::Safety, Self::Nondeterminism]
             .into_iter()
             .find(|kind| *kind as i32 == code)
     }
@@ -80,7 +74,6 @@ impl fmt::Display for FailureKind {
             Self::Liveness => "liveness",
             Self::Safety => "safety",
             Self::Nondeterminism => "nondeterminism",
-            Self::Known => "known failure",
         })
     }
 }
@@ -119,7 +112,6 @@ pub struct Outcome {
     pub observation: Option<Observation>,
     pub totals: HistoryTotals,
     pub pairs: Pairs,
-    pub known_failures: BTreeSet<KnownFailure>,
     pub failure: Option<Failure>,
     /// A hash of everything that was sent.
     pub fingerprint: u64,
@@ -164,15 +156,6 @@ impl Outcome {
         }
     }
 
-    /// Describes the known failures that the run has met, if any.
-    pub fn known_failure(&self) -> Option<Failure> {
-        if self.known_failures.is_empty() {
-            return None;
-        }
-        let lines: Vec<String> = self.known_failures.iter().map(ToString::to_string).collect();
-        Some(Failure { kind: FailureKind::Known, what: lines.join("\n") })
-    }
-
     fn audit_counts(&self) -> AuditCounts {
         let mut counts = AuditCounts::default();
         for audit in &self.audits {
@@ -202,12 +185,7 @@ impl Outcome {
         if let Some(values) = &self.values {
             fs::write(directory.join("values.txt"), format!("{values:#?}\n"))?;
         }
-        let totals = Totals {
-            history: self.totals,
-            audits: self.audit_counts(),
-            pairs: self.pairs.clone(),
-            known_failures: self.known_failures.clone(),
-        };
+        let totals = Totals { history: self.totals, audits: self.audit_counts(), pairs: self.pairs.clone() };
         fs::write(directory.join(TOTALS_FILE), serde_json::to_vec(&totals)?)?;
         fs::write(directory.join("faults.txt"), self.faults.join("\n") + "\n")
     }

@@ -31,7 +31,6 @@ use crate::cluster::{Machine, latest_topology, name};
 use crate::features::{Feature, RunId};
 use crate::history::HistoryTotals;
 use crate::history::old_entries::OldEntries;
-use crate::known_failures::KnownFailure;
 use crate::ledger::Ledger;
 use crate::operator::ReplicaMover;
 use crate::outcome::{Failure, FailureKind, Outcome};
@@ -87,7 +86,6 @@ struct Shared {
     /// Nodes that should be down at the end.
     down: RefCell<BTreeSet<u64>>,
     findings: RefCell<Vec<String>>,
-    known_failures: RefCell<BTreeSet<KnownFailure>>,
 }
 
 impl Shared {
@@ -133,7 +131,6 @@ pub fn simulate(id: RunId, prepare: impl Fn(&Machine)) -> Outcome {
         observation: RefCell::default(),
         down: RefCell::default(),
         findings: RefCell::default(),
-        known_failures: RefCell::default(),
     });
     let mut sim = new_sim(seed, plan.latency_max);
     for machine in &shared.machines {
@@ -180,7 +177,6 @@ pub fn simulate(id: RunId, prepare: impl Fn(&Machine)) -> Outcome {
         observation,
         totals,
         pairs: std::mem::take(&mut world.pairs),
-        known_failures: shared.known_failures.take(),
         failure: None,
         fingerprint: fingerprint::value(),
     };

@@ -1,5 +1,6 @@
 //! The feature `standby`. The real follower copies the cluster to a second one for the whole run, and is killed now and then. The
-//! standby has faults of its own. At the end it is promoted, and must be the source at one instant.
+//! standby has faults of its own. At the end it is promoted, and must be the source at one instant. So must each backup
+//! of the standby, at the time that it states.
 //!
 //! The follower must stop if the source has lost data, and only then. Its operator then accepts the loss, or keeps the copy.
 
@@ -8,10 +9,12 @@ mod sites;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
+use rivermark_backup::InMemoryBackup;
 use rivermark_cluster::{Command, GoalChange};
 use rivermark_commands::point::{PointError, Selection};
 use rivermark_raft::AdminClient;
@@ -38,6 +41,8 @@ const SEARCH_FOR: Duration = Duration::from_secs(3);
 const FAULTS_DURING_PROMOTION_FOR: Duration = Duration::from_secs(2);
 /// How long a check of the copy waits for a standby that has faults.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+/// The longest pause between two backups of the standby.
+const BACKUP_PAUSE_MS_MAX: RangeInclusive<u64> = 700..=10_000;
 
 /// Makes the machines of the standby. It is upgraded before its source, and has another number of shards.
 pub fn machines(source: ClusterSpec) -> Vec<Arc<Machine>> {
@@ -97,8 +102,11 @@ pub async fn run(run: &Surroundings<'_>) -> Result<()> {
     let is_recent = tokio::select! {
         biased;
         is_recent = Box::pin(operator.supervise()) => is_recent?,
+        failed = Box::pin(operator.back_up_forever()) => match failed? {},
         never = reshard(run) => match never {},
     };
+    // The follower has stopped, perhaps with a point staged.
+    operator.back_up().await?;
     operator.promote(is_recent).await
 }
 
@@ -151,7 +159,15 @@ impl Operator<'_> {
         let [first_check_after, check_interval] =
             [60_000, 3_600_000].map(|ms_max| ranges::draw_ms(0..=if is_last { 0 } else { ms_max }));
         let selection = self.selection.clone();
-        let mut follower = Follower::new(Options { reader: 1, selection, first_check_after, check_interval });
+        // The command has 8 MiB, which no point of a run reaches.
+        let resumed_bytes_min = if rand::random_ratio(1, 4) { 8 << 20 } else { 1 };
+        let mut follower = Follower::new(Options {
+            reader: 1,
+            selection,
+            first_check_after,
+            check_interval,
+            resumed_bytes_min,
+        });
         let _active = Active::new(Feature::Standby);
         let began = Instant::now();
         let mut is_verified = false;
@@ -221,6 +237,26 @@ impl Operator<'_> {
         }
     }
 
+    async fn back_up_forever(&self) -> Result<Infallible> {
+        let pause_ms_max = ranges::draw(BACKUP_PAUSE_MS_MAX);
+        loop {
+            sleep(ranges::up_to_ms(pause_ms_max)).await;
+            self.back_up().await?;
+        }
+    }
+
+    /// A backup may fail, because the standby has faults, and its copy may be incomplete.
+    async fn back_up(&self) -> Result<()> {
+        let taken =
+            timeout(CHECK_TIMEOUT, InMemoryBackup::take(admin_client(self.run), ranges::mib_per_second()))
+                .await;
+        let Ok(Ok(backup)) = taken else { return Ok(()) };
+        // Until its first follower has registered, the cluster is no standby.
+        let Some(time) = backup.time_of_source()? else { return Ok(()) };
+        let checked = ledger::check_contents(&backup.contents()?, &self.sites.bounds_at(time));
+        checked.map_err(|what| anyhow!("a backup of the standby is not its source at {time:?}: {what}"))
+    }
+
     async fn promote(&self, is_recent: bool) -> Result<()> {
         note("the standby is promoted".to_owned());
         let faults = async {
@@ -237,11 +273,15 @@ impl Operator<'_> {
     }
 }
 
-/// Reshards the standby while there are faults, if the source is resharded too.
-async fn reshard(run: &Surroundings<'_>) -> Infallible {
+fn admin_client(run: &Surroundings<'_>) -> AdminClient {
     let cluster_id = latest_topology(run.machines).cluster_id().expect("the standby has bootstrapped");
     let nodes = run.machines.iter().map(|machine| (NodeId::new(machine.id), host(machine.id, RPC_PORT)));
-    let operator = AdminClient::new(Arc::new(SimulatedDialer), cluster_id, &BTreeMap::from_iter(nodes));
+    AdminClient::new(Arc::new(SimulatedDialer), cluster_id, &BTreeMap::from_iter(nodes))
+}
+
+/// Reshards the standby while there are faults, if the source is resharded too.
+async fn reshard(run: &Surroundings<'_>) -> Infallible {
+    let operator = admin_client(run);
     loop {
         sleep(Duration::from_millis(rand::random_range(1_000..5_000))).await;
         if run.plan.spec.has(Feature::Reshard) && (run.has_faults)() {

@@ -53,6 +53,37 @@ fn add_pending_jobs(cluster: &Cluster, key: &str) {
 }
 
 #[test]
+fn a_backup_completes_more_writes_in_transit_than_an_archiver_could() {
+    let cluster = Cluster::start(1, 3);
+    let operator = Operator::new();
+    let is_done = AtomicBool::new(false);
+    let large = format!(
+        "MULTI \n XADD b MAXLEN 1 * f {0} \n XADD a MAXLEN 1 * f {0} \n INCR {{a}}n \n INCR {{b}}n \n EXEC",
+        "v".repeat(3 << 20)
+    );
+    send(&cluster, &large);
+    scope(|scope| {
+        let _stop = StopOnDrop(&is_done);
+        for _ in 0..6 {
+            scope.spawn(|| {
+                (0..40)
+                    .take_while(|_| !is_done.load(Ordering::Relaxed))
+                    .for_each(|_| drop(send(&cluster, &large)))
+            });
+        }
+        for file in 0..4 {
+            operator.succeeds(&cluster, &format!("backup {file} --wait-seconds 60"), "backed up");
+        }
+    });
+    let target = Cluster::start(1, 1);
+    for file in 0..4 {
+        restore(&operator, &target, &file.to_string());
+        let [a, b] = ["a", "b"].map(|tag| send(&target, &format!("GET {file}:{{{tag}}}n")));
+        assert_eq!(a, b, "backup {file} has a part of a transaction");
+    }
+}
+
+#[test]
 fn live_backups_under_load_keep_atomicity_and_order() {
     let cluster = Cluster::start(3, 16);
     let operator = Operator::new();

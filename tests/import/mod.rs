@@ -1,6 +1,6 @@
 //! `rivermark import` between real servers. Unless a test names another, the source is the `redis-server` in `PATH`.
 
-mod client;
+pub(crate) mod client;
 mod conflicts;
 mod copying;
 mod deployment;
@@ -9,7 +9,7 @@ mod following;
 mod link;
 mod losses;
 mod migration;
-mod program;
+pub(crate) mod program;
 mod queues;
 mod redis_cluster;
 mod sources;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rivermark_control::erasure::erase_deleted;
+use rivermark_control::erasure::{Erased, erase_deleted};
 use rivermark_fs::{CrashOptions, FileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_raft::AdminClient;
 use tokio::time::{Instant, sleep, timeout};
@@ -86,16 +86,18 @@ pub async fn add_and_remove(nodes: u64, tags: &[String], seed: u64) -> Result<Ve
 ///
 /// # Errors
 /// No erasure succeeds in time.
-pub async fn erase(nodes: u64) -> Result<()> {
+pub async fn erase(nodes: u64) -> Result<Erased> {
     let _active = Active::new(Feature::Erasure);
     let operator = operator(cluster_id().await?, nodes);
     let deadline = Instant::now() + TIMEOUT;
     // Repairs and moves from the time of the faults may still be going on.
-    while let Err(cause) = erase_deleted(&operator, deadline - Instant::now(), &drop).await {
-        ensure!(Instant::now() < deadline, "{cause}");
+    loop {
+        match erase_deleted(&operator, deadline - Instant::now(), &drop).await {
+            Ok(erased) => return Ok(erased),
+            Err(cause) => ensure!(Instant::now() < deadline, "{cause}"),
+        }
         sleep(PAUSE).await;
     }
-    Ok(())
 }
 
 /// Checks which of the values of [`add_and_remove`] the disks have.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use rivermark_control::erasure::Erased;
 use tokio::time::timeout;
 
 use super::Shared;
@@ -13,10 +14,8 @@ use crate::calls::run_until;
 use crate::cluster::latest_topology;
 use crate::features::Feature;
 use crate::history::erasure;
-use crate::known_failures::KnownFailure;
 use crate::limits::{self, Limit};
 use crate::trials::hash_tags;
-use crate::world::note;
 
 /// How long the last points and a promotion may take.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,49 +37,36 @@ pub(super) async fn check_deletions(shared: &Shared) -> Result<()> {
         }
     }
     if plan.spec.has(Feature::TightDisk) {
-        let wait = async || limits::wait_until_lifted(machines).await;
         let take_point = || shared.archiver_order.set(Order::Restart);
         Limit::Disk.fill_and_delete(machines, take_point).await.context("maxdisk")?;
-        check_beside_archiver(shared, KnownFailure::ArchiverKeepsDiskFull, wait)
-            .await
-            .context("after a trim")?;
+        limits::wait_until_lifted(machines).await.context("after a trim")?;
         if rand::random() {
             limits::fill_and_delete_values().await.context("maxdisk")?;
-            let lifted = check_beside_archiver(shared, KnownFailure::ArchiverKeepsDiskFull, wait);
-            lifted.await.context("after half of the values were deleted")?;
+            limits::wait_until_lifted(machines).await.context("after half of the values were deleted")?;
         }
         Limit::Disk.remove(machines);
     }
     if plan.spec.has(Feature::Erasure) {
         let values = erasure::add_and_remove(plan.spec.nodes, &tags, plan.seed).await?;
-        let erase = async || erasure::erase(plan.spec.nodes).await;
-        check_beside_archiver(shared, KnownFailure::ErasureWaitsForArchiver, erase)
-            .await
-            .context("erasure")?;
+        let erased = erasure::erase(plan.spec.nodes).await.context("erasure")?;
+        shared.findings.borrow_mut().extend(misnamed_copy(shared, &erased));
         let found = erasure::check_disks(plan.spec, machines, &values).err();
         shared.findings.borrow_mut().extend(found.map(|error| format!("erasure: {error:#}")));
     }
     Ok(())
 }
 
-/// Runs a check. If it fails, but passes once the archiver is stopped, the run has met the known failure.
-async fn check_beside_archiver(
-    shared: &Shared,
-    known: KnownFailure,
-    check: impl AsyncFn() -> Result<()>,
-) -> Result<()> {
-    let Err(error) = check().await else { return Ok(()) };
-    if !shared.is_running(ARCHIVER) {
-        return Err(error);
-    }
-    note(format!("the archiver is stopped, because {error:#}"));
-    shared.archiver_order.set(Order::Stop);
-    // The nodes keep its points for another minute.
-    if check().await.is_err() {
-        check().await?;
-    }
-    shared.known_failures.borrow_mut().insert(known);
-    Ok(())
+/// An erasure must name the archive and the standby, if and only if the run has them.
+fn misnamed_copy(shared: &Shared, erased: &Erased) -> Option<String> {
+    let spec = shared.plan.spec;
+    let names_standby = erased.standbys.as_ref().map(|standbys| !standbys.is_empty());
+    // A follower may have stopped for good before an upgrade let the cluster record it.
+    let may_be_unknown = spec.has(Feature::Standby) && spec.has(Feature::Upgrade);
+    let is_wrong = erased.archive.is_some() != shared.is_running(ARCHIVER)
+        || (!may_be_unknown && names_standby.is_some_and(|names| names != shared.is_running(FOLLOWER)));
+    is_wrong.then(|| {
+        format!("an erasure names the archive {:?} and the standbys {:?}", erased.archive, erased.standbys)
+    })
 }
 
 /// Has the archive and the standby take their last points while the ledger is written, and waits until both are checked.

@@ -18,7 +18,7 @@ const REPAIRED_FOR: Duration = Duration::from_secs(3);
 /// Clients notice that a node has died when they next use their connection to it. They use each more often
 /// than this.
 const DETECTION_DELAY: Duration = Duration::from_millis(500);
-/// How long it may take to stop clients, drain groups, read the final state, and wait out a known failure.
+/// How long it may take to stop clients, drain groups, and read the final state.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Steps the simulation until the clients are done.

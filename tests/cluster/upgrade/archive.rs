@@ -2,12 +2,13 @@
 
 use super::*;
 use crate::backup::archiver::Archiver;
-use crate::backup::operator::{Operator, ends};
+use crate::backup::consistency::{TRANSACTION, restore};
+use crate::backup::operator::{Operator, ends, send};
 
 const FOLLOW: &str = "backup --follow archive --every 1s";
 
 /// Returns the command that `Operator::command` builds, but for another build.
-fn command_of(build: &Path, operator: &Operator, cluster: &Cluster, line: &str) -> Command {
+pub(super) fn command_of(build: &Path, operator: &Operator, cluster: &Cluster, line: &str) -> Command {
     let mut command = Command::new(build);
     command.current_dir(operator.path("")).args(operator.command(cluster, line).get_args());
     command
@@ -60,6 +61,35 @@ fn the_previous_release_restores_a_backup_from_before_finish_upgrade() {
         operator.succeeds(&source, "backup file", "");
         ends(&mut command_of(old, &operator, &target, "restore file"), 0, "1 stream with 1 entry");
         assert_eq!(ok(&mut target.connect(0), "LLEN list"), Reply::Integer(2));
+    });
+}
+
+#[test]
+fn the_commands_of_both_releases_back_up_a_cluster_at_every_step_of_its_upgrade() {
+    for_builds(is_previous, |old| {
+        let mut cluster = Cluster::start_build(old, 3, 3);
+        let target = Cluster::start(1, 1);
+        let operator = Operator::new();
+        let mut count = 0;
+        let mut back_up = |cluster: &Cluster| {
+            for build in [old, &binary()] {
+                send(cluster, TRANSACTION);
+                count += 1;
+                let line = format!("backup f{count} --wait-seconds 30");
+                ends(&mut command_of(build, &operator, cluster, &line), 0, "backed up");
+                assert_eq!(restore(&operator, &target, &format!("f{count}")), [count; 2]);
+            }
+        };
+        back_up(&cluster);
+        cluster.use_build(&binary());
+        for node in 0..3 {
+            cluster.signal(node, Signal::TERM);
+            cluster.restart(node);
+            cluster.wait_for_service(node);
+            back_up(&cluster);
+        }
+        cluster.wait_until("the upgrade is finished", |it| it.operate(&["finish-upgrade"]).status.success());
+        back_up(&cluster);
     });
 }
 

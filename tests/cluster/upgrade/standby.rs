@@ -5,7 +5,9 @@ use std::process::{Child, Stdio};
 use rivermark_types::versions;
 use tempfile::NamedTempFile;
 
+use super::archive::command_of;
 use super::*;
+use crate::backup::operator::{Operator, ends};
 
 const QUEUE: [&str; 2] =
     ["XGROUP CREATE jobs g 0 MKSTREAM", "XGROUP SETPOLICY jobs g ACKWAIT 3600000 DEADLETTER dead"];
@@ -306,5 +308,25 @@ fn the_follower_refuses_a_site_without_points_and_names_the_fix() {
             assert!(printed.contains(&culprit) && printed.contains("finish-upgrade"), "{printed}");
             assert_eq!(role_field(target, "role").text().as_deref(), Some("primary"));
         }
+    });
+}
+
+#[test]
+fn a_backup_of_a_standby_is_one_instant_once_its_nodes_are_upgraded() {
+    for_builds(is_previous, |old| {
+        let source = Cluster::start_build(old, 1, 1);
+        let mut standby = Cluster::start_build(old, 1, 2);
+        let operator = Operator::new();
+        ask(&source, "XADD jobs * n 1");
+        let _follower = Follower::start(old, &source, &standby);
+        operator.fails(&standby, "backup file", "a node runs release 0.6.0");
+        operator.succeeds(&standby, "backup --partial file", "not one instant");
+
+        standby.use_build(&binary());
+        standby.signal(0, Signal::TERM);
+        standby.restart(0);
+        standby.wait_for_service(0);
+        operator.succeeds(&standby, "backup new --wait-seconds 30", "the backup is its source as of");
+        ends(&mut command_of(old, &operator, &standby, "backup old"), 0, "1 stream with 1 entry");
     });
 }

@@ -128,3 +128,29 @@ fn the_regular_comparison_reports_and_repairs_a_copy_that_differs() {
     });
     wait_until("the copy is repaired", || [target.number("XLEN a"), target.number("DBSIZE")] == [1, 1]);
 }
+
+#[test]
+fn after_a_restart_of_the_source_a_new_member_sends_a_part_of_its_collection() {
+    let (mut source, mut target, mut clusters) = two_clusters();
+    for command in ["ZADD scores #", "RPUSH list", "HSET hash #", "SADD set"] {
+        source
+            .run_all((0..10_000).map(|n| format!("{} member-{n:040}", command.replace('#', &n.to_string()))));
+    }
+    let received = |target: &mut Client| {
+        let stats = target.text("INFO stats");
+        let bytes = stats.lines().find_map(|line| line.strip_prefix("total_net_input_bytes:"));
+        bytes.and_then(|text| text.parse::<u64>().ok()).expect("a number")
+    };
+    drop(follow(&source, &target, ""));
+    let whole = received(&mut target);
+    clusters[0].kill(0);
+    clusters[0].restart(0);
+    clusters[0].wait_for_service(0);
+    let mut source = Client::open(clusters[0].port(0));
+    source.run("ZADD scores 5000.5 new; LPUSH list new; RPOP list; HSET hash 7 new; SADD set new");
+    let _follower = import(&source, &target, "--standby");
+    catch_up(&mut source, &mut target);
+    let again = received(&mut target) - whole;
+    assert!(again < whole / 20, "{again} bytes after {whole}");
+    import(&source, &target, "--check --values").exits_with(0, &["Equal"]);
+}

@@ -15,7 +15,7 @@ use crate::goal::{ConfiguredGoal, GoalChange, GoalRequest, Step};
 use crate::recovery::record::Recovery;
 use crate::scripts::{AddLibraries, CachedScript};
 use crate::settings::{Setting, SettingError};
-use crate::standby::StandbyChange;
+use crate::standby::{KnownStandby, StandbyChange};
 use crate::topology::{Node, NodeState, Topology};
 use crate::users::User;
 
@@ -125,6 +125,8 @@ pub enum Command {
     Standby(StandbyChange),
     /// Changes no topology. Needs `versions::POINTS`.
     Archive(ArchiveChange),
+    /// Needs `versions::KNOWN_STANDBYS`.
+    NoteStandby(KnownStandby),
 }
 
 impl Command {
@@ -165,6 +167,7 @@ impl Command {
             | Self::RemoveLibrary(_) => versions::SCRIPTS,
             Self::Standby(change) => change.version(),
             Self::Archive(_) => versions::POINTS,
+            Self::NoteStandby(_) => versions::KNOWN_STANDBYS,
             Self::RequestGoal(_) => versions::GUARDED_GOALS,
             Self::ResetTime(_) => versions::TIME_RESET,
             Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),

@@ -27,7 +27,7 @@ use crate::recovery::record::Recovery;
 use crate::scripts::{AddLibraries, CachedScript, Library, ScriptCache};
 use crate::settings::{ClusterSettings, Setting};
 use crate::slots::{SlotOwners, SlotRange, SlotRanges};
-use crate::standby::{CopyProgress, CopySource, Standby, StandbyChange, StandbyRefusal};
+use crate::standby::{CopyProgress, CopySource, KnownStandby, Standby, StandbyChange, StandbyRefusal};
 use crate::topology::{FIRST_VERSION, Migration, MigrationPhase, Node, NodeState, Shard, Topology};
 use crate::users::{
     CommandRule, CommandRules, Databases, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
@@ -201,6 +201,7 @@ variants! {
     37 => RemoveLibrary(name) as name,
     38 => Standby(change) as change,
     39 => Archive(change) as change,
+    40 => NoteStandby(standby) as standby,
 }
 
 message! {
@@ -341,6 +342,7 @@ message! {
     27 => libraries: repeated,
     28 => script_flushes: unless_default,
     29 => standby: unless_default,
+    30 => known_standbys: repeated,
         0 => owners: derived,
     } then complete_topology
 }
@@ -474,6 +476,7 @@ message! { "library", Library { 1 => name: one, 2 => code: one, 3 => functions: 
 message! { "libraries", AddLibraries { 1 => libraries: repeated, 2 => flushes: one, 3 => replaces: one } }
 
 message! { "standby", Standby { 1 => assigned: one, 2 => source: one, 3 => promoted_at: optional, 4 => point: unless_default } }
+message! { "known standby", KnownStandby { 1 => id: one, 2 => follower_host: one, 3 => seen_at: one } }
 message! { "assigned role", AssignedRole { 1 => role: one, 2 => epoch: one } }
 variants! { "role", Role: 1 => Primary {}, 2 => Standby { 1 => follower: one }, 3 => Promoting {}, }
 message! { "source", CopySource { 1 => address: one, 2 => cluster_id: one, 3 => selection: one, 4 => losses: one } }

@@ -156,8 +156,12 @@ impl Machine {
                 let has_room = Arc::make_mut(&mut self.scripts).insert(script.clone(), bytes_max);
                 if has_room { Ok(Change::None) } else { Err(Rejection::ScriptCacheFull) }
             }
-            Command::FindScript(_) => Ok(Change::None),
             Command::Standby(change) => self.change_standby(change),
+            Command::NoteStandby(standby) if standby.is_news(&self.topology.known_standbys) => {
+                standby.add_to(&mut self.change().known_standbys);
+                Ok(Change::Made)
+            }
+            Command::FindScript(_) | Command::NoteStandby(_) => Ok(Change::None),
             Command::Archive(change) => {
                 self.archive = change.apply(self.archive.as_ref())?;
                 Ok(Change::None)

@@ -20,7 +20,7 @@ pub use self::placement::Move;
 use self::placement::Placement;
 pub use self::schedule::{Blocker, INCOMING_MAX};
 use self::shares::Transfer;
-pub use self::statistics::{FILL_PERCENT_MAX, NodeStatistics, ShardStatistics, Size, Statistics};
+pub use self::statistics::{NodeStatistics, ShardStatistics, Size, Statistics};
 use crate::goal::{Departure, Step};
 use crate::slots::SlotRanges;
 use crate::topology::{Migration, Shard, Topology};

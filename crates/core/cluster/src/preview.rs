@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivermark_types::room::Room;
 use rivermark_types::{NodeId, ShardId, versions};
 
 use crate::command::Command;
@@ -107,8 +108,7 @@ impl Rehearsal {
         let node = NodeStatistics {
             used: Size::default(),
             limit: Size::UNLIMITED,
-            disk_reserve: 0,
-            snapshot_room: u64::MAX,
+            room: Room::UNLIMITED,
             bytes_per_second: None,
         };
         let shard = |id: &ShardId| ShardStatistics {

@@ -2,6 +2,7 @@
 
 use rivermark_commands::Command;
 use rivermark_commands::command::{AssignedRole, NO_FOLLOWER, Role, StandbyCommand};
+use rivermark_types::limits::KNOWN_STANDBYS_MAX;
 use rivermark_types::{UnixMillis, versions};
 
 /// The state of a cluster that is a standby, or was one until its promotion.
@@ -23,6 +24,43 @@ pub struct CopySource {
     pub selection: String,
     /// The source's losses that the copy reflects. Only followers read it.
     pub losses: String,
+}
+
+/// A standby that has copied this cluster, and so may have data that is erased here.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct KnownStandby {
+    /// The first half of its cluster id.
+    pub id: u64,
+    /// From where its follower has connected.
+    pub follower_host: String,
+    /// It is renewed once a day.
+    pub seen_at: UnixMillis,
+}
+
+impl KnownStandby {
+    const HOUR_MS: u64 = 3_600_000;
+    const DAY_MS: u64 = 24 * Self::HOUR_MS;
+
+    /// Whether it is worth a change of the topology. A follower takes five points a second, and may come through any proxy.
+    pub fn is_news(&self, known: &[Self]) -> bool {
+        let age_ms = |other: &Self| self.seen_at.since_ms(other.seen_at);
+        match known.iter().find(|other| other.id == self.id) {
+            Some(same) if same.follower_host == self.follower_host => age_ms(same) >= Self::DAY_MS,
+            Some(same) => age_ms(same) >= Self::HOUR_MS,
+            None => {
+                known.len() < KNOWN_STANDBYS_MAX
+                    || known.iter().any(|other| age_ms(other) >= 2 * Self::DAY_MS)
+            }
+        }
+    }
+
+    /// Beyond the limit, it takes the place of the standby that was seen longest ago.
+    pub(crate) fn add_to(&self, known: &mut Vec<Self>) {
+        known.retain(|other| other.id != self.id);
+        known.sort_by_key(|other| std::cmp::Reverse(other.seen_at));
+        known.truncate(KNOWN_STANDBYS_MAX - 1);
+        known.insert(0, self.clone());
+    }
 }
 
 /// What the follower has reported last. It changes too often to be part of the topology.
@@ -281,5 +319,30 @@ mod tests {
         }
         assert_eq!(standby.assigned, AssignedRole { role: Role::Primary, epoch: 12 });
         assert_eq!(progress.complete_at, Some(now));
+    }
+
+    #[test]
+    fn a_standby_is_recorded_once_a_day_and_the_oldest_gives_way() {
+        let seen = |id, host: &str, hour: u64| KnownStandby {
+            id,
+            follower_host: host.to_owned(),
+            seen_at: UnixMillis::new(hour * KnownStandby::HOUR_MS),
+        };
+        let mut known = Vec::new();
+        for id in 0..KNOWN_STANDBYS_MAX as u64 {
+            assert!(seen(id, "a", id).is_news(&known));
+            seen(id, "a", id).add_to(&mut known);
+        }
+        let news = [
+            seen(0, "a", 23),
+            seen(0, "a", 24),
+            seen(0, "b", 0),
+            seen(0, "b", 1),
+            seen(99, "a", 47),
+            seen(99, "a", 48),
+        ];
+        assert_eq!(news.map(|standby| standby.is_news(&known)), [false, true, false, true, false, true]);
+        seen(99, "a", 48).add_to(&mut known);
+        assert!(known.len() == KNOWN_STANDBYS_MAX && known.iter().all(|standby| standby.id != 0));
     }
 }

@@ -20,7 +20,7 @@ use crate::recovery::record::{Recovery, TAG_MASK};
 use crate::scripts::Library;
 use crate::settings::{ClusterSettings, PipelineOrder, Setting};
 use crate::slots::{SlotOwners, SlotRanges};
-use crate::standby::Standby;
+use crate::standby::{KnownStandby, Standby};
 use crate::users::Users;
 
 /// The [version](Topology::version) of a cluster that has never recorded one. Nodes of every release can be its members.
@@ -195,6 +195,7 @@ pub struct Topology {
     pub(crate) libraries: Vec<Library>,
     pub(crate) script_flushes: u64,
     pub(crate) standby: Standby,
+    pub(crate) known_standbys: Vec<KnownStandby>,
 }
 
 impl Default for Topology {
@@ -230,6 +231,7 @@ impl Default for Topology {
             libraries: Vec::new(),
             script_flushes: 0,
             standby: Standby::default(),
+            known_standbys: Vec::new(),
         }
     }
 }
@@ -582,6 +584,11 @@ impl Topology {
 
     pub fn standby(&self) -> &Standby {
         &self.standby
+    }
+
+    /// The standbys that have copied this cluster, the latest first.
+    pub fn known_standbys(&self) -> &[KnownStandby] {
+        &self.known_standbys
     }
 
     /// What a shard needs to know to apply policies.

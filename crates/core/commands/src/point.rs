@@ -1,12 +1,12 @@
 //! What a router asks a shard's leader in order to take a *point*, which is the state of all shards at one instant, and to read
-//! how that differs from a standby's copy.
+//! how that differs from a copy. Every backup, archive and standby is read from a point.
 
 use bytes::Bytes;
 use rivermark_types::glob::glob_matches;
-use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey, StreamUid};
+use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey, StreamUid, UnixMillis};
 
 use crate::codec::{wire_enum, wire_struct};
-use crate::command::{Fragment, MessageId};
+use crate::command::{Fragment, MessageId, ShardPair};
 use crate::outcome::Losses;
 
 /// The answer to each is an encoded [`Answer`].
@@ -22,6 +22,49 @@ pub enum PointQuery {
     Complete { point: u64, selection: Selection, incoming: Vec<(MessageId, Bytes)> },
     /// The slot epoch counts only if the task is about the shard's present state.
     Read { request: ReadRequest, slot_epoch: u64 },
+    /// Like `Take`. For a backup, the answer leaves out the writes in transit, which may be too many for one message.
+    TakeFor { purpose: Purpose, point: u64, reader: u64, previous: u64 },
+    /// Asks for some of those writes, after the first `skipped`.
+    InTransit { point: u64, skipped: u64 },
+    /// Gives a backup's point some parts of transactions that other shards have for it.
+    Deliver { point: u64, incoming: Vec<(MessageId, Bytes)> },
+    /// The last step before a backup reads its point.
+    Finish { point: u64, committed: CommittedPoint },
+}
+
+/// What a point is taken for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Standby,
+    Archive,
+    Backup,
+}
+
+/// What turns a shard of a standby into its source at the last point that was committed. The default changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CommittedPoint {
+    /// The shard may still have it staged.
+    pub point: u64,
+    /// The part of the point's completion that is for this shard.
+    pub completion: Vec<Fragment>,
+}
+
+/// A shard's part of a backup's point, which is ready to be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FinishedShard {
+    /// The node that keeps it.
+    pub node: u64,
+    /// It has every write that was acknowledged before this time of the shard.
+    pub moment: UnixMillis,
+    pub may_have_values: bool,
+    /// Of the cluster's role, as the shard knew it.
+    pub role_epoch: u64,
+}
+
+/// Returns the id under which a copy applies a dead letter that a shard holds back during a migration. No outbox reaches such a
+/// number, so it comes after all messages of its shard pair.
+pub fn held_dead_letter_id(shard_pair: ShardPair, index: usize) -> MessageId {
+    MessageId { shard_pair, number: (1 << 63) + index as u64 }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +74,12 @@ pub enum Answer {
     Completion(Vec<Fragment>),
     Page(Page),
     Failed(PointError),
+    /// As in [`TakenShard`]. Both are empty after the last.
+    InTransit {
+        outgoing: Vec<(MessageId, Bytes)>,
+        held: Vec<(Slot, Bytes)>,
+    },
+    Finished(FinishedShard),
 }
 
 /// Why a step of copying has not succeeded. None of these ends a follower.
@@ -51,7 +100,8 @@ pub enum PointError {
     #[error("a write that is in transit between the source's shards needs entries that cannot be read")]
     CompletionUnreadable,
     #[error(
-        "the source has given up the state that was being read, after a change of leader or for lack of memory"
+        "the source has given up the state that was being read, after a change of leader, for an erasure, or for lack of memory or \
+         disk space"
     )]
     PointGone,
     #[error("some entries of {} cannot be read", .0.name().escape_ascii())]
@@ -130,6 +180,8 @@ pub enum ReadTask {
     Export(StreamKey),
     /// Like `List`, for the keys as they were at a point.
     ListPoint { point: u64, keys: KeyRange, count_max: u32 },
+    /// Like `List`, for a standby's keys with the changes that are staged for a point.
+    ListStaged { point: u64, first: KeyPosition, last: KeyPosition, count_max: u32 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +199,8 @@ pub struct KeySummary {
     pub uid: Option<StreamUid>,
     /// The fingerprint of everything but a stream's entries.
     pub state: u64,
-    /// Runs of blocks, each with its first id and its fingerprint.
+    /// For a stream, runs of blocks, each with its first id and its fingerprint. A large collection has runs of members here, whose
+    /// ids only encode their lengths.
     pub spans: Vec<(EntryId, u64)>,
 }
 
@@ -172,9 +225,19 @@ wire_enum! {
         3 => Complete { point, selection, incoming },
         4 => Read { request, slot_epoch },
         2 => Keep { point },
+        5 => TakeFor { purpose, point, reader, previous },
+        6 => InTransit { point, skipped },
+        7 => Deliver { point, incoming },
+        8 => Finish { point, committed },
     }
 }
-wire_enum! { Answer { 0 => Done, 1 => Taken(shard), 2 => Completion(fragments), 3 => Page(page), 4 => Failed(error) } }
+wire_enum! {
+    Answer {
+        0 => Done, 1 => Taken(shard), 2 => Completion(fragments), 3 => Page(page), 4 => Failed(error),
+        5 => InTransit { outgoing, held }, 6 => Finished(shard),
+    }
+}
+wire_enum! { Purpose { 0 => Standby, 1 => Archive, 2 => Backup } }
 wire_enum! {
     PointError {
         0 => Pending, 1 => PauseEnded, 2 => KeyInTransit, 3 => Migrating, 4 => CompletionTooLarge, 5 => PointGone,
@@ -189,11 +252,14 @@ wire_enum! {
         2 => List { keys, count_max },
         3 => Export(key),
         4 => ListPoint { point, keys, count_max },
+        5 => ListStaged { point, first, last, count_max },
     }
 }
 wire_enum! { KeyRange { 0 => One(key), 1 => Between(first, last) } }
 wire_struct! {
     TakenShard { slot_epoch, slots, previous, stored_bytes, outgoing, held, has_queued_parts, losses }
+    CommittedPoint { point, completion }
+    FinishedShard { node, moment, may_have_values, role_epoch }
     Selection { patterns, excluded, databases }
     ReadRequest { reading, page, shard, selection, task }
     KeySummary { key, uid, state, spans }

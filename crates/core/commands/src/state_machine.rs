@@ -94,6 +94,11 @@ pub trait StateMachine: Tiered + Any + Send + Sync {
         0
     }
 
+    /// At most about how much memory only `earlier` keeps alive, which is a fork of this machine. Zero unless a key has changed.
+    fn bytes_kept_by(&self, _earlier: &dyn StateMachine) -> u64 {
+        0
+    }
+
     fn key_count(&self) -> usize {
         0
     }

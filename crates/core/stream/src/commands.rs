@@ -10,7 +10,7 @@ mod migration;
 mod outbox;
 pub(crate) mod queue;
 pub(crate) mod rename;
-mod standby;
+pub(crate) mod standby;
 pub(crate) mod transaction;
 mod value;
 mod version;

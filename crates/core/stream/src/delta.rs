@@ -7,6 +7,8 @@
 mod edit;
 mod entries;
 mod key;
+mod members;
+mod partial;
 mod patch;
 mod state;
 mod summary;
@@ -19,10 +21,11 @@ use rivermark_commands::command::{Fragment, MessageId};
 use rivermark_commands::outcome::Losses;
 use rivermark_commands::point::{KeyRange, KeySummary, Page, PointError, Selection};
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMPLETION_BYTES_MAX};
-use rivermark_types::{KeyPosition, StreamKey};
+use rivermark_types::{KeyPosition, StreamKey, versions};
 
 use self::edit::EditWriter;
 use self::key::{KeyEdits, Old};
+pub use self::partial::PartialKey;
 pub(crate) use self::patch::patch;
 use crate::keyspace::object::ObjectRef;
 use crate::keyspace::{Keyspace, identity_of};
@@ -200,6 +203,7 @@ pub fn list(
         KeyRange::Between(first, last) => keys_between(&machine.keyspace, *first, *last, count_max),
     };
     let mut page = Page { listed_up_to, ..Page::default() };
+    let has_member_spans = machine.version() >= versions::MEMBER_SPANS;
     let mut bytes = 0;
     for key in keys.into_iter().filter(|key| selection.contains(key)) {
         let previous = page.listed.last().map(|summary| summary.key.position());
@@ -208,12 +212,44 @@ pub fn list(
             break;
         }
         let Some(object) = machine.keyspace.object(&key) else { continue };
-        let summary =
-            summary::summarize(&key, object, blobs).map_err(|_| PointError::Unreadable(key.clone()))?;
+        let summary = summary::summarize(&key, object, has_member_spans, blobs)
+            .map_err(|_| PointError::Unreadable(key.clone()))?;
         bytes += key.name().len() + (1 + summary.spans.len()) * SUMMARY_BYTES;
         page.listed.push(summary);
     }
     Ok(page)
+}
+
+/// Like [`list`], for a standby's keys as they are once a point's staged changes are swapped in.
+///
+/// # Errors
+/// Some entries cannot be read, or another point is staged.
+pub fn list_staged(
+    machine: &Machine,
+    point: u64,
+    (first, mut last): (KeyPosition, KeyPosition),
+    selection: &Selection,
+    count_max: usize,
+    blobs: &dyn Blobs,
+) -> Result<Page, PointError> {
+    let mut swapped = machine.clone();
+    swapped.keyspace.is_scratch = true;
+    if let Some(staged) = &machine.cross_shard.staged {
+        if staged.point != point {
+            return Err(PointError::Mismatch);
+        }
+        for (count, (key, object)) in (1..).zip(staged.keys_from(first)) {
+            if key.position() > last {
+                break;
+            }
+            swapped.keyspace.replace(key, object.cloned());
+            if count >= count_max {
+                last = key.position();
+            }
+        }
+    }
+    let page = list(&swapped, &KeyRange::Between(first, last), selection, count_max, blobs)?;
+    Ok(Page { listed_up_to: page.listed_up_to.or(Some(last)), ..page })
 }
 
 /// Returns about so many keys. If more follow, also returns the position up to which these are all.

@@ -1,5 +1,6 @@
 //! Implements [`StateMachine`] for stream shards.
 
+use std::any::Any;
 use std::io;
 use std::sync::Arc;
 
@@ -138,6 +139,11 @@ impl StateMachine for Machine {
 
     fn changes(&self) -> u64 {
         self.keyspace.changes()
+    }
+
+    fn bytes_kept_by(&self, earlier: &dyn StateMachine) -> u64 {
+        let earlier = (earlier as &dyn Any).downcast_ref::<Self>();
+        earlier.map_or(u64::MAX, |earlier| self.keyspace.bytes_kept_by(&earlier.keyspace))
     }
 
     fn key_count(&self) -> usize {

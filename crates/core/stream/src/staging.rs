@@ -3,11 +3,12 @@
 //! A staged key begins as a clone of the visible one, and shares with it all that the edits leave alone. Its new entries are written
 //! to history files like any others.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_types::StreamKey;
+use rivermark_types::{KeyPosition, StreamKey};
 
 use crate::chunk_map::ChunkMap;
 use crate::keyspace::object::Object;
@@ -42,6 +43,14 @@ impl StagedPoint {
 
     pub fn keys(&self) -> impl ExactSizeIterator<Item = (&StreamKey, Option<&Object>)> {
         self.keys.iter().map(|(key, object)| (key, object.as_deref()))
+    }
+
+    /// The keys from a position on.
+    pub fn keys_from(&self, first: KeyPosition) -> impl Iterator<Item = (&StreamKey, Option<&Object>)> {
+        let is_before =
+            |key: &StreamKey| if key.position() < first { Ordering::Less } else { Ordering::Greater };
+        let (Ok(start) | Err(start)) = self.keys.search_by(is_before);
+        self.keys.at(start..self.keys.len()).map(|(key, object)| (key, object.as_deref()))
     }
 
     pub fn streams(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {

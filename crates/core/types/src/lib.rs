@@ -16,6 +16,7 @@ pub mod limits;
 mod names;
 mod random;
 mod replica_id;
+pub mod room;
 mod score;
 pub mod size;
 mod slot;

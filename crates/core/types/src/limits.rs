@@ -346,3 +346,5 @@ const _: () = assert!(LINK_MESSAGE_BYTES_TARGET + BATCH_BYTES_MAX + MIB < PEER_M
 pub const COMPLETION_BYTES_MAX: usize = 8 << 20;
 /// How long a source keeps a point that nobody reads. A follower that is away for longer compares all keys.
 pub const POINT_IDLE_MS_MAX: u64 = 60_000;
+/// How many standbys a cluster remembers, so that an erasure can name them.
+pub const KNOWN_STANDBYS_MAX: usize = 32;

@@ -107,3 +107,11 @@ pub const JOINED_VALUES: u32 = 11;
 
 /// A migration passes the last TIME of a script on to the target.
 pub const MIGRATED_SCRIPT_TIME: u32 = 12;
+/// Backups are read from points, and routers tell the leaders who takes a point.
+pub const BACKUPS_FROM_POINTS: u32 = 12;
+/// A copy lists the spans of its large collections, and takes edits that remove members by their positions.
+pub const MEMBER_SPANS: u32 = 12;
+/// A standby keeps what it has staged when its follower goes on with a later point.
+pub const RESUMED_STAGING: u32 = 12;
+/// The metadata records the standbys that have copied the cluster.
+pub const KNOWN_STANDBYS: u32 = 12;

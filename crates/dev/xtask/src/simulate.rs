@@ -129,7 +129,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 80] = [
+const MUTANTS: [(&str, &str, &str); 83] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -195,6 +195,9 @@ const MUTANTS: [(&str, &str, &str); 80] = [
     ("show-before-commit", "880", "standby"),
     ("archive-comparison-as-changes", "890", "archiver"),
     ("restore-without-completion", "890", "archiver"),
+    ("revoke-no-clone", "8", "archiver+tight-disk"),
+    ("back-up-visible-keys", "880", "standby"),
+    ("resume-without-staged", "880", "standby"),
     ("hide-losses", "960", "standby+recovery"),
     ("stay-out-of-memory", "1", "tight-memory"),
     ("trust-own-clock", "800", "wrong-clocks"),
@@ -210,11 +213,6 @@ const MUTANTS: [(&str, &str, &str); 80] = [
     ("remove-retired-at-once", "668", "cut-off-router"),
     ("end-before-purge", "658", "withheld-image"),
     ("wait-for-released-image", "678", "withheld-image+backups+relaxed+large-move"),
-];
-/// Each fault in chaos/simulation/known_failures.rs, with the seed at which its search begins and the features of the search.
-const KNOWN_FAILURES: [(&str, &str, &str); 2] = [
-    ("archiver-keeps-disk-full", "8", "archiver+tight-disk"),
-    ("erasure-waits-for-archiver", "8", "archiver+erasure"),
 ];
 /// The search for all pairs of features has these in every run, and each of [`PAIR_VARIANTS`] in turn. Queues and audits exclude a
 /// recovery.
@@ -256,7 +254,7 @@ pub struct SimulateArguments {
 }
 
 /// Builds the simulation and runs it. The exit code says how a seed failed: 11 if a node's code panicked, 12
-/// if something was late or never done, 13 if a promise to clients was broken, 15 if it has met only a known failure.
+/// if something was late or never done, 13 if a promise to clients was broken.
 pub fn run(arguments: &SimulateArguments) -> Result<()> {
     let program = if arguments.guided {
         build_guided()?
@@ -329,10 +327,6 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
         let search = ["--mutant", mutant, "--first", first, "--with", features, "--seeds", MUTANT_SEEDS];
         // The first seed usually finds it, so a second one beside it would be wasted.
         step(&format!("simulation finds {mutant}"), &[&search[..], &["--jobs", "1"]].concat())
-    }));
-    steps.extend(KNOWN_FAILURES.map(|(known, first, features)| {
-        let search = ["--known", known, "--first", first, "--with", features, "--seeds", MUTANT_SEEDS];
-        step(&format!("simulation finds {known}"), &[&search[..], &["--jobs", "1"]].concat())
     }));
     steps
 }

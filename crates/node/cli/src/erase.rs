@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::anyhow;
-use rivermark_control::erasure::{Erased, KeptCopies, erase_deleted};
+use rivermark_control::erasure::{Erased, KeptCopies, KeptStandby, erase_deleted};
 use rivermark_output::{human, say, say_err};
 
 use crate::admin::endpoint;
@@ -48,6 +48,40 @@ fn print(erased: &Erased) {
         "These files of log entries were set aside for you, and may have removed entries. Delete them if you do not need them:",
         files,
     );
+    print_other_copies(erased);
+}
+
+fn print_other_copies(erased: &Erased) {
+    const REMEDY: &str = "Once a standby has copied the removal, run `rivermark erase-deleted` there too, or destroy its disks";
+    let describe = |standby: &KeptStandby| {
+        format!(
+            "the cluster whose id begins with {}; its follower connected from {} on {} UTC",
+            standby.cluster_id_prefix,
+            standby.follower_host,
+            human::utc(standby.seen_at_ms)
+        )
+    };
+    match &erased.standbys {
+        Some(standbys) => list(
+            &format!("The entries remain in the files of these standbys. {REMEDY}:"),
+            standbys.iter().map(describe),
+        ),
+        None => say!(
+            "Until its upgrade is finished, the cluster cannot tell whether it has a standby, whose files keep the entries. {REMEDY}."
+        ),
+    }
+    if let Some(source) = &erased.source {
+        say!(
+            "This cluster is a standby, and the entries remain in the files of its source, {source}. Run `rivermark erase-deleted` there too."
+        );
+    }
+    if let Some(location) = &erased.archive {
+        say!(
+            "The entries remain in the archive {location} until --keep-days removes its files. To erase them sooner, start the archiver \
+             with a new directory or prefix, and delete the old one once the new archive is complete."
+        );
+    }
+    say!("Earlier backups keep the entries too, until you delete them.");
 }
 
 fn list(heading: &str, lines: impl ExactSizeIterator<Item = String>) {

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use rivermark_cluster::Topology;
 use rivermark_output::printable;
 use rivermark_raft::AdminClient;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, versions};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::history_client::HistoryClient;
 use serde::Serialize;
@@ -31,6 +31,21 @@ pub struct Erased {
     pub kept_jobs: Vec<KeptCopies>,
     pub dead_letters: Vec<KeptCopies>,
     pub kept_files: Vec<KeptFile>,
+    /// The standbys that have copied the cluster. `None` while its version is too old to record them.
+    pub standbys: Option<Vec<KeptStandby>>,
+    /// The location of the cluster's archive.
+    pub archive: Option<String>,
+    /// The address of the source, if the cluster is a standby.
+    pub source: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct KeptStandby {
+    /// The first 16 digits of its cluster id.
+    pub cluster_id_prefix: String,
+    pub follower_host: String,
+    /// Its follower may have run for up to a day longer.
+    pub seen_at_ms: u64,
 }
 
 /// Copies of entries, which removing the entries does not remove.
@@ -131,11 +146,31 @@ impl Attempt<'_> {
         if now.shards() != self.topology.shards() || !now.nodes().keys().eq(self.topology.nodes().keys()) {
             return Err(EraseFailure::Outdated("replicas or slots have moved meanwhile".to_owned()));
         }
+        self.name_other_copies(&now, &mut erased).await?;
         for response in responses {
             erased.kept_jobs.extend(response.jobs.iter().map(|kept| from_wire(kept, Some(&kept.group))));
             erased.dead_letters.extend(response.dead_letters.iter().map(|kept| from_wire(kept, None)));
         }
         Ok(erased)
+    }
+
+    async fn name_other_copies(&self, topology: &Topology, erased: &mut Erased) -> Result<(), EraseFailure> {
+        let standbys = topology.known_standbys().iter().map(|standby| KeptStandby {
+            cluster_id_prefix: format!("{:016x}", standby.id),
+            follower_host: standby.follower_host.clone(),
+            seen_at_ms: standby.seen_at.get(),
+        });
+        erased.standbys = (topology.version() >= versions::KNOWN_STANDBYS).then(|| standbys.collect());
+        let role = topology.standby();
+        erased.source = role.is_read_only().then(|| role.source.address.clone());
+        let metadata = self
+            .replicas()
+            .await?
+            .into_iter()
+            .filter(|(_, replica)| replica.shard == ShardId::METADATA.get());
+        let latest = metadata.max_by_key(|(_, replica)| replica.applied);
+        erased.archive = latest.and_then(|(_, replica)| replica.archive).map(|archive| archive.location);
+        Ok(())
     }
 
     /// The replicas of all nodes, which must all answer.

@@ -33,7 +33,7 @@ pub use rivermark_tasks::{
     offload_detached,
 };
 pub use rivermark_tiering::{
-    DiskPressure, HeldImage, HistoryOptions, HistoryStats, Images, LostEntries, PinnedBlobs, ReadColdError,
+    Clones, HeldClone, HistoryOptions, HistoryStats, Holder, LostEntries, Need, PinnedBlobs, ReadColdError,
 };
 
 pub use crate::clocks::CLOCK_DIFFERENCE_MAX_MS;
@@ -41,7 +41,6 @@ pub use crate::error::{FatalError, MembershipError, ProposeError, ReadError, Rep
 pub use crate::node::RaftNode;
 pub use crate::node::admin_client::{AdminClient, AdminError, RecoveryError};
 pub use crate::node::bootstrap::discovery::rules::ClusterConflict;
-pub use crate::node::disk_space::DiskUsage;
 pub use crate::node::erasure::EraseError;
 pub use crate::node::leadership::failures::{Failure, Hold};
 pub use crate::node::offline::reader::{ApplyPayload, LogEnd, OfflineReader};

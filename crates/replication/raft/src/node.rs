@@ -42,7 +42,8 @@ use rivermark_mux as mux;
 use rivermark_raft_log::RaftLog;
 use rivermark_store::LostFile;
 use rivermark_tasks::{Ticker, offload, spawn};
-use rivermark_tiering::{DiskPressure, HistoryContext, HistoryStats, Images, MoveThrottle};
+use rivermark_tiering::{Clones, HistoryContext, HistoryStats, MoveThrottle};
+use rivermark_types::room::{DiskUsage, Room};
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -57,7 +58,6 @@ use self::bootstrap::founder::Founder;
 use self::bootstrap::join::Joiner;
 use self::cluster_view::ClusterView;
 use self::data_directory::DataDirectory;
-use self::disk_space::DiskUsage;
 use self::hosted::HostedReplicas;
 use self::hosting::HostingController;
 use self::leadership::balance::LeaderBalancer;
@@ -306,14 +306,13 @@ impl RaftNode {
         self.directory.history.set_memory_max(bytes);
     }
 
-    /// Records how short the disk is. `room` is how much may be written before the node refuses writes.
-    pub fn set_disk_pressure(&self, pressure: DiskPressure, room: u64) {
-        self.directory.history.set_disk_pressure(pressure, room);
+    /// Lets snapshots, the log and the collection of garbage adapt to the room on the disk.
+    pub fn set_room(&self, room: Room) {
+        self.directory.history.set_room(room);
     }
 
-    /// The images of the snapshots and backups that are being written.
-    pub fn images(&self) -> &Images {
-        &self.directory.history.images
+    pub fn clones(&self) -> &Clones {
+        &self.directory.history.clones
     }
 
     /// Limits how fast the replicas that move to this node are received, all together. Zero is no limit.

@@ -44,7 +44,9 @@ use rivermark_raft_log::{EncodedPayload, EntryCodec, LeaderId, RaftLog, ShardLog
 use rivermark_store::DropReason;
 use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::{offload, spawn};
-use rivermark_tiering::{LostEntries, MachineCell, Maintenance, PinnedBlobs, ReplicaHistory};
+use rivermark_tiering::{
+    HeldClone, Holder, LostEntries, MachineCell, Maintenance, PinnedBlobs, ReplicaHistory,
+};
 use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, Stamp, Term, UnixMillis};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -592,6 +594,14 @@ impl Replica {
     /// Panics unless the shard's machine is of this type.
     pub fn with_pinned<M: StateMachine, T>(&self, read: impl FnOnce(&M) -> T) -> (T, PinnedBlobs) {
         self.history.pinned(|machine| read(downcast(machine)))
+    }
+
+    /// Clones the machine for a holder that keeps it beyond one request, and that drops it once it is revoked.
+    ///
+    /// # Panics
+    /// Panics unless the shard's machine is of this type.
+    pub fn hold_clone<M: StateMachine + Clone>(&self, holder: Holder) -> (M, PinnedBlobs, HeldClone) {
+        self.history.hold_clone(holder, |machine| downcast::<M>(machine).clone())
     }
 
     /// Takes over the files of a provisional stream from the sender's replica on this node. Returns true once a restart would find

@@ -7,11 +7,11 @@
 
 mod confirmation;
 pub(crate) mod local_read;
-mod points;
+pub(crate) mod points;
 pub(crate) mod queries;
 pub(crate) mod read_index;
 pub(crate) mod read_threads;
-mod readings;
+pub(crate) mod readings;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,7 +40,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use self::local_read::LocalRead;
-use self::points::Points;
+use self::points::{BackupShard, Points};
 use self::read_index::ReadIndex;
 use self::read_threads::ReadThreads;
 use super::counters::Counters;
@@ -122,6 +122,11 @@ impl ShardHost {
         replicas
     }
 
+    /// Hands a shard's part of a point over to a backup. `None` unless this node keeps it.
+    pub fn claim_point(&self, shard: ShardId, point: u64) -> Option<BackupShard> {
+        self.points.claim(shard, point)
+    }
+
     /// Call this when a blocking XREAD begins. `None` if this node has no replica of the shard.
     pub fn begin_local_read(&self, shard: ShardId) -> Option<LocalRead> {
         Some(LocalRead::begin(&self.replica(shard).ok()?, &self.counters))
@@ -169,7 +174,7 @@ impl ShardHost {
         })
     }
 
-    fn answer_for_standby(&self, shard: ShardId, query: PointQuery) -> BoxFuture<'static, QueryAnswer> {
+    fn answer_about_point(&self, shard: ShardId, query: PointQuery) -> BoxFuture<'static, QueryAnswer> {
         let (node, replica, points) = (self.node(), self.led_replica(shard), Arc::clone(&self.points));
         Box::pin(async move {
             let answer = points.answer(&node?, &replica?, query).await?;
@@ -300,7 +305,7 @@ impl LeaderEndpoint for ShardHost {
         _: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
         if let [Query::Point(query)] = &*queries {
-            return self.answer_for_standby(shard, PointQuery::clone(query));
+            return self.answer_about_point(shard, PointQuery::clone(query));
         }
         if let [query @ (Query::KillScript | Query::IsBusy | Query::Published(_))] = &*queries {
             return self.answer_as_leader(shard, query.clone());

@@ -36,6 +36,8 @@ pub use client::submitted::{ClientOptions, SubmitFuture, Unavailable};
 pub use counters::Counters;
 pub use endpoint::{GroupWait, LeaderEndpoint, PopSource, PopWait, WaitCondition, Wakeup};
 pub use leader::local_read::LocalRead;
+pub use leader::points::BackupShard;
+pub use leader::readings::Image;
 pub use leader::{ShardHost, stored_by};
 pub use link::peer::PeerService;
 pub use link::{Links, PeerLink};

@@ -169,6 +169,12 @@ pub enum Mutant {
     ForgetFailures,
     /// Refusals and long waits of clients are no findings.
     HideUnservedClients,
+    /// A node that needs memory, disk space or an erasure revokes no clone.
+    RevokeNoClone,
+    /// A backup of a standby has the keys that its shards show, whichever point they are from.
+    BackUpVisibleKeys,
+    /// A follower that goes on with a later point does not compare what it has staged.
+    ResumeWithoutStaged,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

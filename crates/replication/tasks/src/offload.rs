@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use rivermark_fs::spawn_in_background;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::task::{JoinError, spawn_blocking};
@@ -56,9 +57,13 @@ pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
     if is_offloading_disabled() { Ok(run_inline(work).await) } else { spawn_blocking(work).await }
 }
 
-/// Like [`offload`], without waiting for the work.
+/// Like [`offload`], without waiting for the work. A thread outside the runtime does the work itself.
 pub fn offload_detached(work: impl FnOnce() + Send + 'static) {
-    if is_offloading_disabled() { work() } else { drop(spawn_blocking(work)) }
+    if is_offloading_disabled() || Handle::try_current().is_err() {
+        work()
+    } else {
+        drop(spawn_blocking(work))
+    }
 }
 
 /// Drops a large value on a blocking thread.

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_history::HistoryStore;
-use rivermark_history::Pin;
 use rivermark_tasks::spawn;
 use rivermark_types::ShardId;
 use rivermark_types::limits::HISTORY_FILES_OPEN_MAX;
+use rivermark_types::room::Room;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::images::Images;
+use crate::clones::{Clones, HeldClone, Holder};
 use crate::replica::ReplicaHistory;
 
 /// How long to wait after a write-out has failed.
@@ -47,17 +47,6 @@ impl Default for HistoryOptions {
     }
 }
 
-/// How much is left of the space that a node keeps in reserve.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DiskPressure {
-    #[default]
-    None,
-    /// Snapshots are taken and garbage is collected sooner, and the log is purged and keeps no spare segments.
-    Short,
-    /// Less than half. Files that shards share are not rewritten either, because that takes space before it frees any.
-    Critical,
-}
-
 /// The state of a node's history. Counters begin at zero when the node starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistoryStats {
@@ -84,15 +73,14 @@ pub struct HistoryStats {
 }
 
 /// Pins the history files of a shard's snapshot at this index, and returns their size too. `None` if it is superseded.
-pub type PinSnapshot = Arc<dyn Fn(ShardId, u64) -> Option<(Pin, u64)> + Send + Sync>;
+pub type PinSnapshot = Arc<dyn Fn(ShardId, u64) -> Option<(HeldClone, u64)> + Send + Sync>;
 
 pub struct NodeHistory {
     pub store: HistoryStore,
-    pub images: Images,
+    pub clones: Clones,
     /// The sizes of the snapshots that are being written.
     pub claimed_disk_bytes: AtomicU64,
-    /// How much may be written before the node refuses writes.
-    disk_room: AtomicU64,
+    room: Mutex<Room>,
     replicas: Mutex<BTreeMap<ShardId, Weak<ReplicaHistory>>>,
     memory_max: AtomicU64,
     fresh_bytes: AtomicU64,
@@ -102,7 +90,6 @@ pub struct NodeHistory {
     /// Whether the last write-out failed. Nothing waits for the next then: a deletion may be what makes room for it.
     is_stuck: AtomicBool,
     drained: Notify,
-    disk_pressure: Mutex<DiskPressure>,
     /// Set while the file system has little more than the log needs.
     is_disk_exhausted: AtomicBool,
     pub(crate) unforeseen_reads: AtomicU64,
@@ -119,9 +106,9 @@ impl NodeHistory {
         let memory_max = AtomicU64::new(memory_max);
         Self {
             store,
-            images: Images::default(),
+            clones: Clones::default(),
             claimed_disk_bytes: AtomicU64::new(0),
-            disk_room: AtomicU64::new(u64::MAX),
+            room: Mutex::new(Room::UNLIMITED),
             replicas: Default::default(),
             memory_max,
             fresh_bytes: Default::default(),
@@ -129,7 +116,6 @@ impl NodeHistory {
             is_draining: Default::default(),
             is_stuck: Default::default(),
             drained: Default::default(),
-            disk_pressure: Default::default(),
             is_disk_exhausted: AtomicBool::new(false),
             unforeseen_reads: Default::default(),
             fetched_bytes: Default::default(),
@@ -149,27 +135,30 @@ impl NodeHistory {
         }
     }
 
+    /// As last measured.
+    pub fn room(&self) -> Room {
+        *self.room.lock()
+    }
+
+    pub fn set_room(&self, room: Room) {
+        *self.room.lock() = room;
+    }
+
+    /// If so, snapshots are taken and garbage is collected sooner, and the log is purged and keeps no spare segments.
     pub fn is_disk_short(&self) -> bool {
-        *self.disk_pressure.lock() >= DiskPressure::Short
+        self.room().is_short
     }
 
+    /// If so, files that shards share are not rewritten, because that takes space before it frees any.
     pub(crate) fn is_disk_critical(&self) -> bool {
-        *self.disk_pressure.lock() == DiskPressure::Critical
+        let room = self.room();
+        room.is_short && room.is_critical()
     }
 
-    pub fn set_disk_pressure(&self, pressure: DiskPressure, room: u64) {
-        *self.disk_pressure.lock() = pressure;
-        self.disk_room.store(room, Relaxed);
-    }
-
-    pub fn disk_room(&self) -> u64 {
-        self.disk_room.load(Relaxed)
-    }
-
-    /// The part of [`Self::disk_room`] for the log of one stream shard.
+    /// The part of the free space for the log of one stream shard.
     pub(crate) fn disk_room_per_shard(&self) -> u64 {
         let shards = self.replicas.lock().keys().filter(|shard| **shard != ShardId::METADATA).count();
-        self.disk_room() / shards.max(1) as u64
+        self.room().free().unwrap_or(u64::MAX) / shards.max(1) as u64
     }
 
     pub fn is_disk_exhausted(&self) -> bool {
@@ -225,7 +214,8 @@ impl NodeHistory {
         Arc::new(move |shard, index| {
             let replica = node.replica(shard)?;
             // The pin comes first: a later snapshot may be collected at any time.
-            let pinned = (replica.files.pin(), replica.files.usage().1);
+            let held = node.clones.register(Holder::Transfer, &replica, None, Some(replica.files.pin()));
+            let pinned = (held, replica.files.usage().1);
             (replica.snapshot().index <= index).then_some(pinned)
         })
     }

@@ -11,7 +11,7 @@
 //! The other files:
 //!
 //! * `budget.rs` decides when fresh blobs are written out.
-//! * `images.rs` bounds the memory that snapshots and backups keep alive, and `snapshot_size.rs` predicts their need of disk space.
+//! * `clones.rs` bounds what snapshots, backups and points keep alive, and `snapshot_size.rs` predicts the size of a snapshot.
 //! * `fetch.rs` gets blobs from other replicas. That fills a new replica, and repairs damage.
 //! * `replay_copies.rs` keeps what log entries have read for their replay, and `amendment.rs` gets one past a blob that no replica has.
 //! * `maintenance.rs` repairs in the background, and runs `collection.rs`, which collects garbage.
@@ -21,9 +21,9 @@
 mod amendment;
 mod budget;
 mod checkpoints;
+mod clones;
 mod collection;
 mod fetch;
-mod images;
 mod machine_cell;
 mod maintenance;
 mod move_throttle;
@@ -33,9 +33,9 @@ mod replica;
 mod snapshot_size;
 
 pub use crate::amendment::Amender;
-pub use crate::budget::{DiskPressure, HistoryOptions, HistoryStats, NodeHistory, PinSnapshot};
+pub use crate::budget::{HistoryOptions, HistoryStats, NodeHistory, PinSnapshot};
+pub use crate::clones::{Clones, HeldClone, Holder, Need};
 pub use crate::fetch::{Fetcher, Fill, send_frames};
-pub use crate::images::{HeldImage, Images};
 pub use crate::machine_cell::MachineCell;
 pub use crate::maintenance::Maintenance;
 pub use crate::move_throttle::MoveThrottle;

@@ -141,7 +141,7 @@ pub(crate) fn describe(locations: &[BlobLocation]) -> Option<String> {
 #[derive(Clone)]
 pub struct PinnedBlobs {
     pub(crate) history: Arc<ReplicaHistory>,
-    pub(crate) _pin: Pin,
+    pub(crate) pin: Pin,
 }
 
 pub enum ReadColdError<S> {

@@ -31,8 +31,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use crate::budget::NodeHistory;
+use crate::clones::{HeldClone, Holder};
 use crate::collection::Erasures;
-use crate::images::{HeldImage, Images};
 use crate::machine_cell::MachineCell;
 use crate::move_throttle::MoveThrottle;
 use crate::reading::PinnedBlobs;
@@ -105,7 +105,6 @@ pub struct ReplicaHistory {
     /// The machine's fresh bytes, as included in the node's total.
     pub(crate) fresh_bytes: AtomicU64,
     /// Those that end by themselves, unlike those of backups.
-    images: Images,
     /// The index of the last snapshot that another replica has sent. One of this replica that covers less is of no use.
     pub received_upto: AtomicU64,
     pub(crate) state: Mutex<State>,
@@ -233,7 +232,6 @@ impl ReplicaHistory {
             last_in_snapshot: AtomicU64::default(),
             progress_at: Mutex::default(),
             fresh_bytes: Default::default(),
-            images: Images::default(),
             received_upto: AtomicU64::new(0),
             state,
         });
@@ -307,16 +305,27 @@ impl ReplicaHistory {
         &self.context.node
     }
 
-    /// Registers an image of the machine. For an image that is released without the help of later log entries, because those may
-    /// wait for it.
-    pub fn hold_image(&self) -> [HeldImage; 2] {
-        [self.images.hold(), self.context.node.images.hold()]
+    /// Registers a clone that cannot be revoked. It must be released without the help of later log entries, because those may wait
+    /// for it.
+    pub fn note_clone(self: &Arc<Self>, holder: Holder) -> HeldClone {
+        self.context.node.clones.register(holder, self, None, None)
+    }
+
+    /// Like [`Self::pinned`], for a holder that keeps a clone of the machine until it is revoked.
+    pub fn hold_clone<T>(
+        self: &Arc<Self>,
+        holder: Holder,
+        clone: impl FnOnce(&(dyn StateMachine + 'static)) -> T,
+    ) -> (T, PinnedBlobs, HeldClone) {
+        let ((clone, fork), blobs) = self.pinned(|machine| (clone(machine), machine.fork()));
+        let held = self.context.node.clones.register(holder, self, Some(fork), Some(blobs.pin.clone()));
+        (clone, blobs, held)
     }
 
     /// Frees the keys of a machine that a durable snapshot up to this index is about to replace.
     pub async fn unload(&self, covered: u64) {
         self.received_upto.fetch_max(covered, Ordering::Relaxed);
-        self.stopping.run_until_cancelled(self.images.all_released()).await;
+        self.stopping.run_until_cancelled(self.context.node.clones.wait_for_release(self.shard)).await;
         let keys = self.cell.unload();
         self.cell.read(|machine| self.observe(machine));
         // This fails only if the runtime is shutting down.
@@ -484,21 +493,16 @@ impl ReplicaHistory {
 
 /// Writes the fresh blobs of a fork of the machine to files and to the cache, and then releases them from the machine.
 impl ReplicaHistory {
-    /// Returns once more may be applied: fresh blobs and images are within the node's limits, or the replica stops.
+    /// Returns once more may be applied: fresh blobs and clones are within the node's limits, or the replica stops.
     pub async fn admit(&self) {
         // Memory that the metadata shard does not take must not hold it back.
         if self.context.node.is_due() && self.shard != rivermark_types::ShardId::METADATA {
             self.stopping.run_until_cancelled(self.context.node.admit()).await;
         }
-        let of_node = &self.context.node.images;
-        if self.images.any() && of_node.is_over_limit() && self.shard != ShardId::METADATA {
+        let clones = &self.context.node.clones;
+        if clones.must_wait(self.shard) && self.shard != ShardId::METADATA {
             let since = Instant::now();
-            tokio::select! {
-                biased;
-                () = self.stopping.cancelled() => {}
-                () = self.images.all_released() => {}
-                () = of_node.within_limit() => {}
-            }
+            self.stopping.run_until_cancelled(clones.wait_for_memory(self.shard)).await;
             self.context.node.count_wait(since);
         }
     }
@@ -835,9 +839,8 @@ impl ReplicaHistory {
         self: &Arc<Self>,
         read: impl FnOnce(&(dyn StateMachine + 'static)) -> T,
     ) -> (T, PinnedBlobs) {
-        self.cell.read(|machine| {
-            (read(machine), PinnedBlobs { history: Arc::clone(self), _pin: self.files.pin() })
-        })
+        self.cell
+            .read(|machine| (read(machine), PinnedBlobs { history: Arc::clone(self), pin: self.files.pin() }))
     }
 }
 

@@ -32,7 +32,7 @@ pub use incremental_sync::IncrementalSync;
 pub use monitor::{DiskFault, DiskMonitor, InFlight, Operation, PendingOperation};
 pub use os::OsFileSystem;
 pub use simulated::{CrashOptions, SimulatedFileSystem, Unsynced};
-pub use space_budget::SpaceBudget;
+pub use space_budget::{SpaceBudget, room_at};
 
 pub type SharedFileSystem = Arc<dyn FileSystem>;
 

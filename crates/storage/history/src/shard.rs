@@ -253,6 +253,13 @@ impl ShardHistory {
         self.retired.lock().iter().any(|file| Arc::strong_count(file) == 1)
     }
 
+    /// The size of the retired files that one of these pins keeps. Does not block.
+    pub fn retired_bytes_in(&self, pins: &[&Pin]) -> u64 {
+        let retired = self.retired.lock();
+        let pinned = retired.iter().filter(|file| pins.iter().any(|pin| pin.0.get(&file.key()).is_some()));
+        pinned.map(|file| file.bytes).sum()
+    }
+
     /// Does not block.
     pub fn has_retired_files(&self) -> bool {
         !self.retired.lock().is_empty()
@@ -749,7 +756,7 @@ impl ShardHistory {
         let open = |path: &Path| Ok(fs.open(path).map_err(StorageError::at("open", path))?);
         let Some(original) = self.guarded(file, || file.with_path(open)) else { return Ok(()) };
         let copy = fs.create(temporary).map_err(StorageError::at("create", temporary))?;
-        SpaceBudget::measure(fs, temporary)
+        SpaceBudget::for_history(fs, temporary)
             .spend(file.bytes)
             .map_err(StorageError::at("write", temporary))?;
         let mut syncer = IncrementalSync::default();
@@ -1013,7 +1020,7 @@ impl ShardHistory {
             let path = self.directory.join(format!("{sequence}.{EXTENSION}"));
             let created = fs.create_directory(&self.directory).and_then(|()| fs.create(&path));
             created.map_err(StorageError::at("create", &path))?;
-            let open = Some((generation, SpaceBudget::measure(fs, &path)));
+            let open = Some((generation, SpaceBudget::for_history(fs, &path)));
             copies
                 .0
                 .insert(sequence, CopyFile { open, last_index: Some(index), ..self.describe_copies(path) });

@@ -130,7 +130,7 @@ impl UnfinishedFile {
     fn create(history: &ShardHistory) -> Result<Self, StorageError> {
         let fs = Arc::clone(&history.shared.fs);
         let (sequence, path, file) = create_temporary(history)?;
-        let budget = SpaceBudget::measure(&*fs, &path);
+        let budget = SpaceBudget::for_history(&*fs, &path);
         Ok(Self {
             fs,
             file,

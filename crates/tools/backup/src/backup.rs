@@ -103,6 +103,10 @@ async fn back_up_cluster(
         );
         return Ok(false);
     }
+    if !source.is_one_instant {
+        say_err!("this backup does not count as the cluster's last backup: back up its source");
+        return Ok(false);
+    }
     if !source.topology.unfinished_restores().is_empty() {
         say_err!(
             "this backup does not count as the cluster's last backup. Finish the restore, or abandon it with \
@@ -165,8 +169,16 @@ fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Inst
     let published = writer.finish(source).and_then(|written| writer.out.publish().map(|()| written));
     let (bytes, totals) = published.with_context(|| format!("cannot write {}", writer.out.name))?;
     let size = human::bytes(bytes);
+    let of_source = if source.topology.standby().is_read_only() && source.is_one_instant {
+        format!(
+            "\nthe cluster is a standby, and the backup is its source as of {} UTC",
+            human::utc(source.moment.get())
+        )
+    } else {
+        String::new()
+    };
     let report = format!(
-        "backed up {totals}; {}\nwrote {size} to {} in {:.1} s",
+        "backed up {totals}; {}{of_source}\nwrote {size} to {} in {:.1} s",
         users_and_settings(&source.topology),
         writer.out.name,
         started.elapsed().as_secs_f64()
@@ -175,6 +187,12 @@ fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Inst
         say!("{report}")
     } else {
         say_err!("{report}")
+    }
+    if !source.is_one_instant {
+        say_err!(
+            "warning: the cluster is a standby, and the backup is not one instant of its source. It may lack keys, and have parts of \
+             transactions"
+        );
     }
     warn_of_future(source.moment);
     warn_of_missing(&source.missing_shards);

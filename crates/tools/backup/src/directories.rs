@@ -18,6 +18,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use rivermark_cluster::SlotRanges;
 use rivermark_commands::command::{MessageId, Settings, ShardPair};
+use rivermark_commands::point::{CommittedPoint, held_dead_letter_id};
 use rivermark_commands::{ApplyError, Batch, BlobResult, Blobs};
 use rivermark_output::{printable, say_err};
 use rivermark_stream::backup::{PrunedShard, Pruner, StreamImage};
@@ -28,7 +29,6 @@ use self::holders::{Holder, ImageId};
 use self::replay::{Replicas, downcast, streams_of};
 use self::sources::{Source, Sources, lost};
 use crate::catalog::Catalog;
-use crate::coverage::held_dead_letter_id;
 use crate::destination::Destination;
 use crate::packing::{Damage, cut};
 use crate::progress::Progress;
@@ -46,6 +46,8 @@ struct Saver<'a> {
     writer: &'a mut Writer<Destination>,
     /// The shard pairs between which an operation may be incomplete.
     torn: BTreeSet<ShardPair>,
+    /// Whether the shards of a standby have its last committed point, as far as that shows.
+    fits_point: bool,
     displaced: Vec<Arc<LeavingStream>>,
     /// Streams that messages have created in a replica that has not received their slots yet.
     strays: Vec<(Snapshot, BTreeSet<StreamKey>)>,
@@ -78,9 +80,10 @@ impl Directories {
                 machine.try_apply(batch, blobs).map(drop)
             })?;
         }
-        writer.has_values = sources.has_values;
+        writer.has_values = sources.has_values || sources.committed.point != 0;
         let torn = sources.ledger.pairs_with_gaps();
-        Saver { replicas, sources, writer, torn, displaced: Vec::new(), strays: Vec::new() }.run()
+        Saver { replicas, sources, writer, torn, fits_point: true, displaced: Vec::new(), strays: Vec::new() }
+            .run()
     }
 }
 
@@ -164,10 +167,20 @@ impl Saver<'_> {
             .enumerate()
             .filter(|(_, (slot, _))| is_here(*slot) == Some(true));
         incoming.extend(letters.map(|(index, (_, packed))| {
-            (held_dead_letter_id(ShardId::METADATA, index), OutboxMessage::Part(packed.clone()))
+            (
+                held_dead_letter_id(ShardPair { from: ShardId::METADATA, to: ShardId::METADATA }, index),
+                OutboxMessage::Part(packed.clone()),
+            )
         }));
-        let completed = machine.clone().complete(sources.moment, incoming, blobs);
-        let completed = completed.map_err(|missing| lost(&Damage::in_machine(&machine, missing, blobs)))?;
+        let damaged = |missing| lost(&Damage::in_machine(&machine, missing, blobs));
+        let own = sources.committed.completion.iter().filter(|it| is_here(it.key.slot()) == Some(true));
+        let committed = CommittedPoint { point: sources.committed.point, completion: own.cloned().collect() };
+        let at_point = machine.at_committed_point(&committed, blobs).map_err(damaged)?;
+        self.fits_point &= at_point.is_some();
+        let completed = at_point
+            .unwrap_or_else(|| machine.clone())
+            .complete(sources.moment, incoming, blobs)
+            .map_err(damaged)?;
         let is_elsewhere = |key: &StreamKey| is_here(key.slot()) == Some(false);
         let streams = completed.snapshot.stream_images().filter(|stream| !is_elsewhere(&stream.key));
         add(self.writer, streams, blobs, machine.memory_bytes() as u64)?;
@@ -182,7 +195,16 @@ impl Saver<'_> {
     }
 
     fn finish(mut self) -> anyhow::Result<BackupSource> {
-        let Sources { topology, moment, ledger, missing_shards, incomplete_shards, .. } = self.sources;
+        let Sources {
+            topology,
+            moment,
+            source_time,
+            committed,
+            ledger,
+            missing_shards,
+            incomplete_shards,
+            ..
+        } = self.sources;
         let to_missing = missing_shards.iter().flat_map(|shard| ledger.incoming(*shard));
         self.displaced.extend(to_missing.filter_map(|(_, message)| match message {
             OutboxMessage::Stream(stream) => Some(stream),
@@ -206,7 +228,12 @@ impl Saver<'_> {
             .retain(|pair| !topology.is_shard_removed(pair.from) && !topology.is_shard_removed(pair.to));
         warn_of_torn(&with_missing, "one of them is missing");
         let missing_shards = missing_shards.union(&incomplete_shards).map(|shard| shard.get()).collect();
-        Ok(BackupSource { moment, topology, missing_shards })
+        // The replicas of a minority may have stopped at different points.
+        let has_majority =
+            self.replicas.directories.len() + topology.replication().div_ceil(2) > topology.nodes().len();
+        let is_one_instant =
+            !topology.standby().is_read_only() || (committed.point != 0 && self.fits_point && has_majority);
+        Ok(BackupSource { moment: source_time.unwrap_or(moment), topology, missing_shards, is_one_instant })
     }
 }
 

@@ -9,7 +9,7 @@ use rivermark_commands::command::Settings;
 use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder};
 use rivermark_raft::AdminClient;
 use rivermark_stream::Machine;
-use rivermark_types::{SessionId, versions};
+use rivermark_types::{SessionId, UnixMillis, versions};
 
 use crate::arguments::ClusterArguments;
 use crate::catalog::Catalog;
@@ -40,6 +40,15 @@ impl InMemoryBackup {
         let mut writer = writer.lock();
         writer.finish(&source)?;
         Ok(Self(std::mem::take(&mut writer.out)))
+    }
+
+    /// The time that the backup states, if its cluster was a standby.
+    ///
+    /// # Errors
+    /// The backup is damaged.
+    pub fn time_of_source(&self) -> anyhow::Result<Option<UnixMillis>> {
+        let file = BackupFile::of(NAME.to_owned(), self.to_file()?)?;
+        Ok(file.topology.standby().is_read_only().then_some(file.summary.moment))
     }
 
     /// Loads all keys of the backup into a new machine.

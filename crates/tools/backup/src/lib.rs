@@ -5,7 +5,7 @@
 //!
 //! * Without sockets or files: `packing.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`. `catalog.rs` keeps the list of keys out of memory. `bucket/` keeps it in S3.
-//! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them, and `coverage.rs` checks the images.
+//! * On a node: `service.rs` and `export.rs`. `remote.rs` and `point.rs` call them. `previous_release/` does the same with release 0.6.0.
 //! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with the files in `restore/`).
 //! * `archive/` keeps a continuous archive, and turns any of its points into a backup.
 
@@ -16,11 +16,9 @@ mod archive;
 mod arguments;
 mod backup;
 mod bucket;
-mod capture;
 mod catalog;
 mod chain;
 mod clock;
-mod coverage;
 mod destination;
 mod directories;
 mod export;
@@ -30,6 +28,8 @@ mod listing;
 mod live;
 mod loads;
 mod packing;
+mod point;
+mod previous_release;
 mod progress;
 mod reader;
 mod remote;
@@ -42,7 +42,7 @@ mod tests;
 mod verify;
 mod writer;
 
-pub use access::ShardAccess;
+pub use access::{NoPoint, ShardAccess};
 pub use archive::{ArchivedPoint, ArchiverSettings, InMemoryArchive};
 pub use arguments::{BackupArguments, ClusterArguments, RestoreArguments};
 pub use backup::backup;

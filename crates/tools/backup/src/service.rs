@@ -10,6 +10,7 @@ use rivermark_cluster::archive::{ArchiveChange, ArchiveProgress};
 use rivermark_cluster::{self as metadata, Topology};
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult};
+use rivermark_commands::point::PointError;
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::RaftNode;
@@ -17,17 +18,17 @@ use rivermark_raft::check_upgrade_window;
 use rivermark_standby::messages::{self, PointRequest};
 use rivermark_stream::records_version;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
-use rivermark_types::{EntryId, ShardId, UnixMillis};
+use rivermark_types::{EntryId, ShardId, UnixMillis, versions};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::backup_server::{Backup, BackupServer};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::access::ShardAccess;
-use crate::coverage::STILL_MIGRATING;
+use crate::access::{NoPoint, ShardAccess};
 use crate::export::{Export, ExportResult};
 use crate::listing::{decoded, encoded};
+use crate::point::{CANNOT_READ, STILL_MIGRATING, WRITE_PAUSE_MAX};
 
 /// An entry of the maximum size, plus space for the stream metadata in a load.
 const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;
@@ -109,6 +110,18 @@ impl Service {
 impl Backup for Service {
     type ExportStream = ReceiverStream<ExportResult>;
 
+    async fn take_backup_point(
+        &self,
+        request: Request<wire::BackupPointRequest>,
+    ) -> Reply<wire::BackupPoint> {
+        self.check_cluster(&request.get_ref().cluster)?;
+        if self.raft.topology().borrow().version() < versions::BACKUPS_FROM_POINTS {
+            return Err(Status::unavailable("the node has outdated metadata"));
+        }
+        let point = self.shards.take_backup_point(request.into_inner()).await;
+        point.map(Response::new).map_err(|failure| Status::unavailable(explain(failure)))
+    }
+
     async fn export(&self, request: Request<Streaming<wire::ExportRequest>>) -> Reply<Self::ExportStream> {
         let address = request.remote_addr();
         let mut requests = request.into_inner();
@@ -118,19 +131,15 @@ impl Backup for Service {
             .ok_or_else(|| Status::invalid_argument("the export request does not specify a shard"))?;
         self.check_cluster(&first.cluster)?;
         let shard = ShardId::new(first.shard);
-        let leaderless = || Status::unavailable(self.raft.why_leaderless(shard));
-        let replica = self.raft.replica(shard).ok_or_else(leaderless)?;
-        let began = replica.stamp();
-        replica.read_barrier().await.map_err(|_| leaderless())?;
         let (out, responses) = mpsc::channel(PIECES_AHEAD);
         let raft = Arc::clone(&self.raft);
         let shards = Arc::clone(&self.shards);
-        let export = Export { raft: Arc::clone(&raft), shards, replica, requests, out: out.clone() };
+        let export = Export { raft: Arc::clone(&raft), shard, requests, out: out.clone() };
         let event = AuditEvent::of_operator(address, "backup read", &format!("shard {shard}"));
         tokio::spawn(async move {
             let served = tokio::select! {
                 biased;
-                served = export.run(first.step(), began) => served,
+                served = export.run(&shards, &first) => served,
                 // The lease and the pause end at once.
                 () = out.closed() => Ok(()),
             };
@@ -275,6 +284,19 @@ impl Backup for Service {
             Err(rejection) => return Err(Status::unavailable(rejection.to_string())),
         };
         Ok(Response::new(wire::ArchiveReportResponse { other }))
+    }
+}
+
+fn explain(failure: NoPoint) -> String {
+    match failure {
+        NoPoint::ShardDown(shard, reason) => format!("{CANNOT_READ} {shard}: {reason}"),
+        NoPoint::Point(PointError::Migrating) => STILL_MIGRATING.to_owned(),
+        NoPoint::Point(PointError::PauseEnded | PointError::PointGone) => format!(
+            "a shard changed its leader, or took more than {} ms to pause its writes: back up at a time with less load",
+            WRITE_PAUSE_MAX.as_millis()
+        ),
+        NoPoint::Point(error) => error.to_string(),
+        NoPoint::Other(reason) => reason,
     }
 }
 

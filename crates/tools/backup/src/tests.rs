@@ -69,7 +69,12 @@ fn xadd(stream: usize, value: &[u8]) -> Command {
 
 fn finished(mut writer: Writer<Vec<u8>>) -> Vec<u8> {
     writer
-        .finish(&BackupSource { moment: NOW, topology: Topology::default(), missing_shards: Vec::new() })
+        .finish(&BackupSource {
+            is_one_instant: true,
+            moment: NOW,
+            topology: Topology::default(),
+            missing_shards: Vec::new(),
+        })
         .expect("in memory");
     writer.out
 }

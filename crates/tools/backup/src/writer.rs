@@ -27,6 +27,8 @@ pub(crate) struct BackupSource {
     pub moment: UnixMillis,
     pub topology: Topology,
     pub missing_shards: Vec<u32>,
+    /// False for a standby that had no point. The file does not record it.
+    pub is_one_instant: bool,
 }
 
 impl<W: Write> Writer<W> {

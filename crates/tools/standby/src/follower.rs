@@ -18,6 +18,10 @@ const POINT_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between points is at least this many times as long as the source's writes have waited for the last one.
 const INTERVAL_IN_PAUSES: u32 = 25;
 const POINT_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// An attempt that loses its point has made the source work in vain.
+const LOST_POINT_RETRY_MAX: Duration = Duration::from_secs(15);
+/// What is staged takes memory and holds up migrations, so it is dropped after so many failures without progress.
+const UNFINISHED_FAILURES_MAX: u32 = 8;
 const BYTES_BEYOND_LIMITS_MAX: u64 = 16 << 20;
 const KEEP_INTERVAL: Duration = Duration::from_millis(POINT_IDLE_MS_MAX / 4);
 
@@ -29,6 +33,8 @@ pub struct Options {
     /// When the first regular comparison begins, and how long after the end of one the next does.
     pub first_check_after: Duration,
     pub check_interval: Duration,
+    /// If the source gives up a point of which so much is staged, the next point builds on that. It must then compare all keys.
+    pub resumed_bytes_min: u64,
 }
 
 /// A point that was committed.
@@ -55,12 +61,25 @@ impl CopyState {
     }
 }
 
+/// What the standby has staged of a point that could not be read to its end.
+#[derive(Clone, Copy, Debug)]
+struct Unfinished {
+    registration: Registration,
+    point: u64,
+    bytes: u64,
+    /// The follower's count of failures when it last grew.
+    failures: u32,
+}
+
 pub struct Follower {
     options: Options,
     /// What the standby has, as of this registration.
     known: Option<(Registration, CopyState)>,
     /// Set while something may be staged, or on its way, that will never be committed.
     needs_new_id: bool,
+    unfinished: Option<Unfinished>,
+    /// How many points in a row the source has given up.
+    lost_points: u32,
     /// Set if the copy may not equal its point.
     must_compare: bool,
     failures: u32,
@@ -80,6 +99,8 @@ impl Follower {
         Self {
             known: None,
             needs_new_id: false,
+            unfinished: None,
+            lost_points: 0,
             must_compare: false,
             failures: 0,
             next_point_at: now,
@@ -103,6 +124,7 @@ impl Follower {
         let failure = match self.copy_point(sites, session, registration, state).await {
             Ok(copied) => {
                 self.failures = 0;
+                self.lost_points = 0;
                 return Ok(copied);
             }
             Err(failure) => failure,
@@ -110,7 +132,15 @@ impl Follower {
         self.failures = self.failures.saturating_add(1);
         self.next_point_at =
             began + (POINT_INTERVAL * self.failures.min(u8::MAX.into())).min(POINT_INTERVAL_MAX);
+        if self.unfinished.take_if(|it| self.failures - it.failures > UNFINISHED_FAILURES_MAX).is_some() {
+            self.needs_new_id = true;
+        }
         match failure {
+            Failure::Point(PointError::PointGone) => {
+                let wait = POINT_INTERVAL * 2u32.pow(self.lost_points.min(u8::BITS));
+                self.lost_points += 1;
+                self.next_point_at = Instant::now() + wait.min(LOST_POINT_RETRY_MAX);
+            }
             Failure::Point(PointError::Mismatch) => self.must_compare = true,
             Failure::Point(PointError::Full) if state.was_copied_by_key() => {
                 // The new id frees what is staged, so that the old copy has its room again.
@@ -147,7 +177,9 @@ impl Follower {
         state: CopyState,
     ) -> Done<S, Copied> {
         let selection = self.options.selection.clone();
-        let previous = if self.must_compare { 0 } else { state.point };
+        // A new registration has dropped it.
+        self.unfinished.take_if(|unfinished| unfinished.registration != registration);
+        let previous = if self.must_compare || self.unfinished.is_some() { 0 } else { state.point };
         let request = PointRequest {
             reader: self.options.reader,
             previous,
@@ -163,12 +195,34 @@ impl Follower {
         session.verify_point(sites, &point.cluster_id).await?;
 
         let transfer = Transfer::new(sites, &selection, &point, registration.epoch, !state.is_complete);
-        transfer.bytes_beyond_limits.set(bytes_beyond_limits(state, self.copied_bytes, point.stored_bytes));
+        let earlier = self.unfinished.take();
+        if let Some(unfinished) = earlier {
+            self.needs_new_id = true;
+            transfer.staged_bytes.set(unfinished.bytes);
+            // A standby of the previous release does not know the request. The next step then starts over.
+            transfer.resume(unfinished.point).await.map_err(|_| PointError::PointGone)?;
+        } else {
+            transfer.bytes_beyond_limits.set(bytes_beyond_limits(
+                state,
+                self.copied_bytes,
+                point.stored_bytes,
+            ));
+        }
         let staged = tokio::select! {
             staged = transfer.run(previous) => staged,
             never = keep(sites, PointRequest { keep: Some(point.id), ..request }) => match never {},
         };
-        self.needs_new_id = staged.is_ok() || transfer.has_written.get();
+        let bytes = transfer.staged_bytes.get();
+        if matches!(staged, Err(Failure::Point(PointError::PointGone) | Failure::Site(_)))
+            && state.is_complete
+            && !transfer.is_staging_in_doubt.get()
+            && bytes >= self.options.resumed_bytes_min
+        {
+            let failures =
+                earlier.filter(|earlier| earlier.bytes == bytes).map_or(self.failures, |it| it.failures);
+            self.unfinished = Some(Unfinished { registration, point: point.id, bytes, failures });
+        }
+        self.needs_new_id = self.unfinished.is_none() && (staged.is_ok() || transfer.has_written.get());
         staged?;
         let commit = CommitRequest {
             follower: registration.follower,

@@ -61,6 +61,8 @@ pub enum StagedChange {
     Copy(StreamKey, StreamKey),
     /// Like `Hidden`, but even a full standby takes them, because the point frees more than they need.
     Shrinking(Vec<Fragment>),
+    /// What is staged for this earlier point, which the source has given up. It must be the first change.
+    Resume(u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +90,7 @@ wire_struct! {
     StageRequest { epoch, point, change }
     CommitRequest { follower, point, time, lag_ms, completion, staged }
 }
-wire_enum! { StagedChange { 0 => Hidden(fragments), 1 => Direct(fragments), 2 => Copy(from, to), 3 => Shrinking(fragments) } }
+wire_enum! { StagedChange { 0 => Hidden(fragments), 1 => Direct(fragments), 2 => Copy(from, to), 3 => Shrinking(fragments), 4 => Resume(point) } }
 wire_enum! { Reply { 0 => Done(encoded), 1 => Failed(error) } }
 
 const CHECKSUM_BYTES: usize = size_of::<u32>();
@@ -105,6 +107,11 @@ pub fn seal(value: &impl WireValue) -> Bytes {
 pub fn open<T: WireValue>(sealed: &Bytes) -> Option<T> {
     let encoded = sealed.slice(..sealed.len().checked_sub(CHECKSUM_BYTES)?);
     if sealed[encoded.len()..] == crc32c::crc32c(&encoded).to_le_bytes() { decode(&encoded) } else { None }
+}
+
+/// Decodes the completion that a standby has stored with its point.
+pub fn open_completion(stored: &[u8]) -> Option<Vec<Fragment>> {
+    if stored.is_empty() { Some(Vec::new()) } else { open(&Bytes::copy_from_slice(stored)) }
 }
 
 pub fn seal_reply<T: WireValue>(result: Result<T, PointError>) -> Bytes {

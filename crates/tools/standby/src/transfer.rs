@@ -3,11 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use rivermark_commands::command::Fragment;
 use rivermark_commands::point::{
     KeyRange, KeySummary, Page, PointError, PreviousState, ReadRequest, ReadTask, Selection,
 };
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey, StreamUid};
 
 use crate::messages::{Point, PointShard, StageRequest, StagedChange};
@@ -19,7 +20,7 @@ const LISTED_KEYS_MAX: u32 = 16_384;
 /// Bounds a step of the regular comparison, which runs between two points.
 const CHECKED_KEYS_MAX: u32 = 2048;
 
-pub(crate) struct Transfer<'a, S> {
+pub(crate) struct Transfer<'a, S: Sites> {
     sites: &'a S,
     selection: &'a Selection,
     point: &'a Point,
@@ -32,6 +33,13 @@ pub(crate) struct Transfer<'a, S> {
     pub has_written: Cell<bool>,
     /// The standby's shards that have staged something.
     pub staged: RefCell<BTreeSet<ShardId>>,
+    /// The size of the edits that the standby has staged.
+    pub staged_bytes: Cell<u64>,
+    /// Set if nobody knows whether the standby has taken a request, or will yet take it.
+    pub is_staging_in_doubt: Cell<bool>,
+    /// Whether it began with what was staged for an earlier point.
+    is_resumed: Cell<bool>,
+    failure: RefCell<Option<Failure<S::Error>>>,
     departed: RefCell<BTreeMap<StreamUid, StreamKey>>,
     /// Each with its shard at the source.
     arrived: RefCell<Vec<(ShardId, StreamKey, StreamUid)>>,
@@ -54,19 +62,37 @@ impl<'a, S: Sites> Transfer<'a, S> {
             bytes_beyond_limits: Cell::new(0),
             has_written: Cell::new(false),
             staged: RefCell::default(),
+            staged_bytes: Cell::new(0),
+            is_staging_in_doubt: Cell::new(false),
+            is_resumed: Cell::new(false),
+            failure: RefCell::new(None),
             departed: RefCell::default(),
             arrived: RefCell::default(),
         }
     }
 
+    /// Takes over what is staged for an earlier point. All shards must then be compared.
+    pub async fn resume(&self, earlier: u64) -> Done<S> {
+        self.is_resumed.set(true);
+        self.stage(StagedChange::Resume(earlier)).await.map(drop)
+    }
+
     /// Stages all edits. The standby has the point `previous`, as far as the source's shards know it.
     pub async fn run(&self, previous: u64) -> Done<S> {
-        let shards = stream::iter(&self.point.shards).map(Ok);
-        shards.try_for_each_concurrent(READINGS_AT_ONCE, |shard| self.copy_shard(shard, previous)).await?;
-        let arrived = stream::iter(self.arrived.take()).map(Ok);
-        arrived
-            .try_for_each_concurrent(READINGS_AT_ONCE, |(shard, key, uid)| self.copy_arrival(shard, key, uid))
-            .await
+        self.run_all(self.point.shards.iter().map(|shard| self.copy_shard(shard, previous))).await?;
+        let arrived = self.arrived.take().into_iter();
+        self.run_all(arrived.map(|(shard, key, uid)| self.copy_arrival(shard, key, uid))).await
+    }
+
+    /// After a failure, the other readings end at their next page. So no request to stage is left on its way.
+    async fn run_all(&self, readings: impl Iterator<Item = impl Future<Output = Done<S>>>) -> Done<S> {
+        let mut results = stream::iter(readings).buffer_unordered(READINGS_AT_ONCE);
+        while let Some(result) = results.next().await {
+            if let Err(failure) = result {
+                self.failure.borrow_mut().get_or_insert(failure);
+            }
+        }
+        self.failure.take().map_or(Ok(()), Err)
     }
 
     /// Compares some keys of a standby that has this point. Returns one that differs, and where the keys go on.
@@ -100,8 +126,10 @@ impl<'a, S: Sites> Transfer<'a, S> {
                 for (first, last) in slots.iter().copied().map(positions_of) {
                     let mut next = Some(first);
                     while let Some(from) = next.filter(|from| *from <= last) {
+                        // A renamed stream is copied from its visible key, which may differ from the staged one.
+                        let defers_arrivals = !self.is_direct && !self.is_resumed.get();
                         let (task, compared) =
-                            self.comparison(from, last, LISTED_KEYS_MAX, !self.is_direct).await?;
+                            self.comparison(from, last, LISTED_KEYS_MAX, defers_arrivals).await?;
                         self.copy(*shard, task).await?;
                         next = compared.next();
                     }
@@ -119,7 +147,13 @@ impl<'a, S: Sites> Transfer<'a, S> {
         count_max: u32,
         defers_arrivals: bool,
     ) -> Done<S, (ReadTask, KeyPosition)> {
-        let Page { listed, listed_up_to, .. } = self.list(KeyRange::Between(first, last), count_max).await?;
+        let Page { listed, listed_up_to, .. } =
+            if self.is_resumed.get() && !mutants::is_on(Mutant::ResumeWithoutStaged) {
+                let task = ReadTask::ListStaged { point: self.point.id, first, last, count_max };
+                self.page(Site::Standby, &mut self.request(None, task)).await?
+            } else {
+                self.list(KeyRange::Between(first, last), count_max).await?
+            };
         let last = listed_up_to.unwrap_or(last);
         Ok((
             ReadTask::Compare {
@@ -184,6 +218,9 @@ impl<'a, S: Sites> Transfer<'a, S> {
     /// Changes the request into that for the next page. After the last page, it has no shard.
     async fn page(&self, site: Site, request: &mut ReadRequest) -> Done<S, Page> {
         let page: Page = loop {
+            if self.failure.borrow().is_some() {
+                return Err(PointError::PointGone.into());
+            }
             match call(self.sites, (site, "READ"), request, &self.selection.patterns).await {
                 Err(Failure::Point(PointError::Pending)) => {}
                 result => break result?,
@@ -200,6 +237,7 @@ impl<'a, S: Sites> Transfer<'a, S> {
             return Ok(());
         }
         let bytes = fragments.iter().map(Fragment::bytes).sum::<usize>() as u64;
+        self.staged_bytes.update(|staged| staged + bytes);
         let change = if self.is_direct {
             StagedChange::Direct(fragments)
         } else if let Some(left) = self.bytes_beyond_limits.get().checked_sub(bytes) {
@@ -215,7 +253,8 @@ impl<'a, S: Sites> Transfer<'a, S> {
     async fn stage(&self, change: StagedChange) -> Done<S, bool> {
         self.has_written.set(true);
         let request = StageRequest { epoch: self.epoch, point: self.point.id, change };
-        let shards: Vec<ShardId> = call(self.sites, (Site::Standby, "STAGE"), &request, &[]).await?;
+        let shards = call(self.sites, (Site::Standby, "STAGE"), &request, &[]).await;
+        let shards: Vec<ShardId> = shards.inspect_err(|_| self.is_staging_in_doubt.set(true))?;
         self.staged.borrow_mut().extend(&shards);
         Ok(!shards.is_empty())
     }

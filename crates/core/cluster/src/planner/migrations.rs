@@ -10,7 +10,7 @@ use rivermark_types::{NodeId, ShardId};
 use crate::goal::Step;
 use crate::planner::schedule::Blocker;
 use crate::planner::shares::{Target, Transfer};
-use crate::planner::statistics::{NodeStatistics, Size, Statistics};
+use crate::planner::statistics::{Size, Statistics};
 use crate::topology::{MigrationPhase, STREAM_SHARDS_MAX, Shard, Topology};
 
 /// How many migrations run at the same time. Each costs every shard three log entries, which those of one round share.
@@ -169,8 +169,8 @@ impl<'a> Scheduler<'a> {
         let given =
             Size { disk: given, ..Size::default() }.part(transfer.slots.count(), source.slots.count());
         let blocker = source.replicas.iter().find_map(|node| {
-            let room = self.statistics.nodes.get(node)?.snapshot_room;
-            let missing = kept.saturating_add(given.disk).saturating_sub(room);
+            let room = self.statistics.nodes.get(node)?.room;
+            let missing = room.missing_for_planned_snapshot(kept.saturating_add(given.disk));
             (missing > 0).then(|| Blocker::NoRoomToMerge(target, *node, missing.div_ceil(1 << 20)))
         });
         self.blockers.extend(blocker);
@@ -181,16 +181,10 @@ impl<'a> Scheduler<'a> {
     fn has_room_to_split(&mut self, source: &Shard) -> bool {
         let shard = self.statistics.shard(source.id);
         // The log is not copied, and under a steady load it takes much of the room that is left.
-        let more =
-            Size { disk: shard.size.disk.saturating_sub(shard.log).max(shard.snapshot), ..Size::default() };
+        let more = shard.size.disk.saturating_sub(shard.log).max(shard.snapshot);
         let blocker = source.replicas.iter().find_map(|node| {
             let known = self.statistics.nodes.get(node)?;
-            let limit = Size { disk: known.limit.disk, ..Size::UNLIMITED };
-            let is_short = |disk| {
-                NodeStatistics { used: Size { disk, ..known.used }, limit, ..*known }
-                    .lacks_room_for(more)
-                    .is_some()
-            };
+            let is_short = |needed: u64| !known.room.can_hold(needed.saturating_add(more));
             let committed = self.committed.get(node).copied().unwrap_or_default();
             let is_rewriting = committed > known.used.disk && is_short(committed);
             is_short(known.used.disk)
@@ -202,7 +196,7 @@ impl<'a> Scheduler<'a> {
             for node in &source.replicas {
                 let used = self.statistics.nodes.get(node).map_or(0, |known| known.used.disk);
                 let committed = self.committed.entry(*node).or_default();
-                *committed = used.max(*committed).saturating_add(more.disk);
+                *committed = used.max(*committed).saturating_add(more);
             }
         }
         blocker.is_none()

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivermark_types::room::FILL_PERCENT_MAX;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::goal::Step;
 use crate::planner::placement::{Move, balances};
-use crate::planner::statistics::{FILL_PERCENT_MAX, Size, Statistics};
+use crate::planner::statistics::{Size, Statistics};
 use crate::topology::Topology;
 
 /// How many replicas a node receives at the same time.

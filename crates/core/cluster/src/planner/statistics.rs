@@ -3,10 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Add;
 
+use rivermark_types::room::{Room, exceeds_fill};
 use rivermark_types::{NodeId, ShardId};
-
-/// A move never fills more than this of a node's memory or disk.
-pub const FILL_PERCENT_MAX: u64 = 80;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
@@ -52,10 +50,7 @@ impl Add for Size {
 pub struct NodeStatistics {
     pub used: Size,
     pub limit: Size,
-    /// The node refuses writes while less than this is left of its disk.
-    pub disk_reserve: u64,
-    /// The size of the largest snapshot for which its disk has room.
-    pub snapshot_room: u64,
+    pub room: Room,
     /// How fast it receives replicas; `None` if there is no limit.
     pub bytes_per_second: Option<u64>,
 }
@@ -69,18 +64,15 @@ impl NodeStatistics {
     /// The resource of which the node would use too much if it received this much more.
     pub(super) fn lacks_room_for(&self, more: Size) -> Option<&'static str> {
         let used = self.used + more;
-        let limit = self.limit;
-        let resources = [
-            ("maxmemory", used.stored, limit.stored),
-            ("memory", used.memory, limit.memory),
-            ("disk", used.disk, limit.disk),
-        ];
-        let exceeds =
-            |used: u64, limit: u64| u128::from(used) * 100 > u128::from(limit) * u128::from(FILL_PERCENT_MAX);
-        let exceeded = resources.into_iter().find(|(_, used, limit)| exceeds(*used, *limit));
-        exceeded
-            .map(|(name, ..)| name)
-            .or((limit.disk.saturating_sub(used.disk) < self.disk_reserve).then_some("disk"))
+        if exceeds_fill(used.stored, self.limit.stored) {
+            Some("maxmemory")
+        } else if exceeds_fill(used.memory, self.limit.memory) {
+            Some("memory")
+        } else if !self.room.can_hold(used.disk) {
+            Some("disk")
+        } else {
+            None
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use rivermark_cluster::{
     versions,
 };
 use rivermark_types::limits::NODES_MAX;
+use rivermark_types::room::Room;
 use rivermark_types::{NodeId, ShardId, Slot};
 
 use crate::strategies::{goal_change, machine, node, raise_version};
@@ -96,8 +97,11 @@ impl Model {
         let of_node = NodeStatistics {
             used: Size::default(),
             limit: Size { disk: self.disk_limit, ..Size::UNLIMITED },
-            disk_reserve: 0,
-            snapshot_room: self.snapshot_room,
+            room: Room {
+                limit: Some(self.disk_limit),
+                planned_snapshot_max: self.snapshot_room,
+                ..Room::UNLIMITED
+            },
             bytes_per_second: Some(GIB),
         };
         let shards = self.voters.iter().map(|(shard, voters)| {

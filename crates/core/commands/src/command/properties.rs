@@ -6,8 +6,7 @@ use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
     ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, LOGGED_MESSAGES, LONG_SCRIPTS, MACHINE_VERSION,
-    ORDERED_OUTBOX, OUTBOX, POINTS, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES,
-    WHOLE_TYPES,
+    ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -146,7 +145,7 @@ impl Command {
             Self::ResetTime(_) => Keyless, Named, Everywhere, TIME_RESET, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Standby(it) =>
-                it.keys(), Named, if it.is_staging() { Owner } else { Everywhere }, POINTS, it.needs_memory(),
+                it.keys(), Named, if it.is_staging() { Owner } else { Everywhere }, it.version(), it.needs_memory(),
                 if it.is_staging() { Planned } else { Exempt }, Whole, NO_DATA;
             Self::SetRole(_) => Keyless, Named, Everywhere, STANDBY, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole, NO_DATA;

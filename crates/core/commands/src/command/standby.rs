@@ -1,7 +1,7 @@
 //! How a standby's shards take the delta that leads to the next point of its source.
 
 use bytes::Bytes;
-use rivermark_types::StreamKey;
+use rivermark_types::{StreamKey, versions};
 
 use super::AssignedRole;
 use crate::codec::{wire_enum, wire_struct};
@@ -17,6 +17,9 @@ pub enum StandbyCommand {
     Swap { point: u64 },
     /// Like [`super::Command::SetRole`], which drops what is staged, but first swaps in the point that was committed last.
     SetRole { assigned: AssignedRole, point: u64 },
+    /// Keeps the keys that are staged for the point `from`, which was never committed, as the beginning of another. The outcome is 1
+    /// if the shard has any.
+    Restage { epoch: u64, from: u64, to: u64 },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,12 +55,16 @@ impl StandbyCommand {
                 RequestKeys::Nested(Box::new(fragments.iter().map(|it| &it.key)))
             }
             Self::StageCopy { from, to, .. } => RequestKeys::Nested(Box::new([from, to].into_iter())),
-            Self::Swap { .. } | Self::SetRole { .. } => RequestKeys::One(None),
+            Self::Swap { .. } | Self::SetRole { .. } | Self::Restage { .. } => RequestKeys::One(None),
         }
     }
 
     pub(super) fn is_staging(&self) -> bool {
         matches!(self, Self::Stage { .. } | Self::StageCopy { .. })
+    }
+
+    pub(super) fn version(&self) -> u32 {
+        if let Self::Restage { .. } = self { versions::RESUMED_STAGING } else { versions::POINTS }
     }
 
     pub(super) fn needs_memory(&self) -> bool {
@@ -77,6 +84,7 @@ wire_enum! {
         1 => StageCopy { epoch, point, from, to },
         2 => Swap { point },
         3 => SetRole { assigned, point },
+        4 => Restage { epoch, from, to },
     }
 }
 wire_enum! { StageMode { 0 => Hidden, 1 => Direct, 2 => Unlimited } }

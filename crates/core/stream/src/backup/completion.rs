@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivermark_commands::command::{InboxMessage, MessageId, Transaction};
+use rivermark_commands::point::CommittedPoint;
 use rivermark_commands::{BlobResult, Blobs, Command, Outcome};
 use rivermark_types::UnixMillis;
 
 use crate::commands::queue::dead_letters::deliver_freed;
 use crate::commands::rename::put;
+use crate::commands::standby::show_committed;
 use crate::commands::{self, Change};
 use crate::machine::Machine;
 use crate::outbox::outgoing::{LeavingStream, OutboxMessage};
-use crate::snapshot::Snapshot;
+use crate::snapshot::{RestoreError, Snapshot};
 
 /// A shard's state with nothing left to receive.
 pub struct CompletedShard {
@@ -28,6 +30,29 @@ impl Machine {
         let mut messages = self.cross_shard.outbox.oldest(usize::MAX);
         let is_leaving = messages.any(|(_, message)| matches!(message, OutboxMessage::Stream(_)));
         (!is_leaving).then_some(self.cross_shard.move_balance)
+    }
+
+    /// Returns a clone of a standby's shard with the keys that its source had at the committed point. `None` if the completion does not
+    /// fit the keys.
+    ///
+    /// # Errors
+    /// A blob is missing.
+    pub fn at_committed_point(
+        &self,
+        committed: &CommittedPoint,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<Option<Self>> {
+        let mut clone = self.clone();
+        if self.cross_shard.staged.is_none() && committed.completion.is_empty() {
+            return Ok(Some(clone));
+        }
+        clone.keyspace.is_scratch = true;
+        let (fits, ..) =
+            clone.change(self.last_stamp, blobs, |change, _| match show_committed(change, committed) {
+                Err(RestoreError::Missing(missing)) => Err(missing),
+                shown => Ok(shown.is_ok()),
+            })?;
+        Ok(fits.then_some(clone))
     }
 
     /// Applies `incoming`, the outbox messages that other shards have for this one, together with those that are queued here.

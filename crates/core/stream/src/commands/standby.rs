@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::command::{AssignedRole, Fragment, Role, StageMode, StandbyCommand};
+use rivermark_commands::point::CommittedPoint;
 use rivermark_commands::{BlobResult, Effect, Outcome, Rejection};
 use rivermark_types::StreamKey;
 
@@ -34,6 +35,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &StandbyCommand) -> BlobRe
             Ok(Outcome::Done)
         }
         StandbyCommand::SetRole { assigned, point } => Ok(set_role(change, *assigned, Some(*point))),
+        StandbyCommand::Restage { epoch, from, to } => Ok(restage(change, *epoch, *from, *to)),
     }
 }
 
@@ -47,7 +49,7 @@ pub(super) fn steps(view: &View<'_>, command: &StandbyCommand) -> u64 {
             let bytes: usize = fragments.iter().map(Fragment::bytes).chain(waiting).sum();
             steps_of_bytes(bytes).max(bytes as u64 / 10)
         }
-        StandbyCommand::StageCopy { .. } => 1,
+        StandbyCommand::StageCopy { .. } | StandbyCommand::Restage { .. } => 1,
         StandbyCommand::Swap { .. } | StandbyCommand::SetRole { .. } => {
             staged.map_or(1, |staged| staged.keys().len() as u64)
         }
@@ -73,13 +75,46 @@ pub(super) fn set_role(change: &mut Change<'_>, assigned: AssignedRole, committe
     import::set_role(change, assigned)
 }
 
+/// Changes the keys of a standby's clone into those of its source at the committed point.
+pub(crate) fn show_committed(
+    change: &mut Change<'_>,
+    committed: &CommittedPoint,
+) -> Result<(), RestoreError> {
+    swap(change, committed.point);
+    let mut unfinished = StagedPoint::default();
+    committed
+        .completion
+        .iter()
+        .try_for_each(|fragment| stage(change, &mut unfinished, StageMode::Direct, fragment))
+}
+
+fn admits_follower(change: &Change<'_>, epoch: u64) -> bool {
+    !change.queues.is_primary() && change.queues.assigned.epoch == epoch
+}
+
+fn restage(change: &mut Change<'_>, epoch: u64, from: u64, to: u64) -> Outcome {
+    if !admits_follower(change, epoch) {
+        return Outcome::Rejected(Rejection::NotFollower);
+    }
+    if let Some(staged) = &mut change.cross_shard.staged {
+        if staged.point != from {
+            return Outcome::Rejected(Rejection::PayloadInvalid);
+        }
+        staged.point = to;
+        // The rest of these steps will never come.
+        staged.waiting.clear();
+    }
+    change.cross_shard.staged.take_if(|staged| staged.is_empty());
+    Outcome::Integer(change.cross_shard.staged.is_some().into())
+}
+
 fn with_staged(
     change: &mut Change<'_>,
     epoch: u64,
     point: u64,
     act: impl FnOnce(&mut Change<'_>, &mut StagedPoint) -> Result<(), RestoreError>,
 ) -> BlobResult<Outcome> {
-    if change.queues.is_primary() || change.queues.assigned.epoch != epoch {
+    if !admits_follower(change, epoch) {
         return Ok(Outcome::Rejected(Rejection::NotFollower));
     }
     let mut staged = match change.cross_shard.staged.take() {

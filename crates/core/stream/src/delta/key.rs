@@ -1,11 +1,15 @@
 //! The edits of one key, in steps. The key is valid after each step, so a snapshot can store it.
 
+use std::collections::VecDeque;
+use std::ops::Range;
+
 use rivermark_commands::point::KeySummary;
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{StreamKey, StreamUid};
 
 use super::edit::{Edit, EditWriter, StreamEdit};
 use super::entries::BlockEdits;
+use super::members;
 use super::state::stream_edits;
 use super::summary::state_fingerprint;
 use crate::backup::Outline;
@@ -40,8 +44,8 @@ impl Old<'_> {
 #[derive(Default)]
 pub(super) struct KeyEdits {
     blocks: Option<BlockEdits>,
-    /// Set while a whole value is being written.
-    next_member: Option<usize>,
+    /// The positions of a value's members that are yet to be written. `None` before its first step.
+    missing: Option<VecDeque<Range<usize>>>,
     has_edits: bool,
 }
 
@@ -116,8 +120,8 @@ impl KeyEdits {
         out: &mut EditWriter,
         bytes: usize,
     ) -> bool {
-        if self.next_member.is_none() {
-            match old {
+        if self.missing.is_none() {
+            let spans = match old {
                 Old::Object(ObjectRef::Value(old))
                     if new.member_edits_since(old, &mut |edit| out.push(Edit::Value(edit))) =>
                 {
@@ -129,20 +133,43 @@ impl KeyEdits {
                 {
                     return true;
                 }
-                _ => out.push(Edit::NewValue(new.value_type())),
-            }
+                Old::Listed(KeySummary { uid: None, spans, .. }) => &spans[..],
+                _ => &[],
+            };
+            self.missing = Some(begin_value(spans, new, out));
         }
-        let next = self.next_member.get_or_insert(0);
-        for member in new.members_from(*next) {
-            out.push(Edit::Value(ValueEdit::append(member)));
-            *next += 1;
-            if out.bytes.len() >= bytes && *next < new.length() {
-                return false;
+        let missing = self.missing.get_or_insert_default();
+        while let Some(positions) = missing.pop_front() {
+            let is_at_end = positions.end == new.length();
+            for (position, member) in positions.clone().zip(new.members_from(positions.start)) {
+                if out.bytes.len() >= bytes && position > 0 {
+                    missing.push_front(position..positions.end);
+                    return false;
+                }
+                out.push(Edit::Value(if is_at_end {
+                    ValueEdit::append(member)
+                } else {
+                    ValueEdit::insert(new.value_type(), position, member)
+                }));
             }
         }
         finish_value(None, new, out);
         true
     }
+}
+
+/// Writes the edits that leave the copy only the members that it may keep. Returns the positions of the others.
+fn begin_value(spans: &[members::Listed], new: &Value, out: &mut EditWriter) -> VecDeque<Range<usize>> {
+    let Some(members::Difference { removed, missing }) = members::difference(spans, new) else {
+        out.push(Edit::NewValue(new.value_type()));
+        return std::iter::once(0..new.length()).collect();
+    };
+    out.push(Edit::Deadline(None));
+    out.push(Edit::Value(ValueEdit::ClearDeadLetters));
+    for (position, count) in removed {
+        out.push(Edit::Value(ValueEdit::RemoveItems { position, count }));
+    }
+    missing
 }
 
 fn finish_value(old: Option<&Value>, new: &Value, out: &mut EditWriter) {

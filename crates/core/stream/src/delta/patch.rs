@@ -25,6 +25,7 @@ use crate::stream::pending::PendingRecord;
 use crate::stream::policy::{PolicyHead, StreamPolicyState};
 use crate::stream::row::Row;
 use crate::value::Value;
+use crate::value::edit::ValueEdit;
 
 const MISFIT: RestoreError = RestoreError::Contradiction("an edit that does not fit its key");
 const EDITS_PER_PROGRESS_REPORT: usize = 1024;
@@ -59,6 +60,9 @@ pub(crate) fn patch(
             Edit::Value(edit) => {
                 let Some(Object::Value(value)) = &mut object else { return Err(MISFIT) };
                 ensure(value.edit(&edit))?;
+                if let ValueEdit::RemoveItems { .. } = edit {
+                    context.blobs.note_progress();
+                }
             }
             Edit::Stream(edit) => edit_stream(stream_of(&mut object)?, edit, context)?,
             Edit::Group(record) => open = Some(open_group(stream_of(&mut object)?, &record)?),

@@ -6,6 +6,7 @@ use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{EntryId, StreamKey};
 
 use super::edit::Edit;
+use super::members;
 use super::state::stream_edits;
 use crate::digest::Digest;
 use crate::keyspace::identity_of;
@@ -14,16 +15,25 @@ use crate::stream::Stream;
 use crate::stream::row::Row;
 use crate::value::edit::ValueEdit;
 
-/// About as many spans as this make up a long stream. One that differs is sent whole.
-const SPANS_MAX: usize = 4096;
+/// About as many spans as this make up a long stream or a large collection. One that differs is sent whole.
+pub(super) const SPANS_MAX: usize = 4096;
 
-pub(super) fn summarize(key: &StreamKey, object: ObjectRef<'_>, blobs: &dyn Blobs) -> BlobResult<KeySummary> {
+pub(super) fn summarize(
+    key: &StreamKey,
+    object: ObjectRef<'_>,
+    has_member_spans: bool,
+    blobs: &dyn Blobs,
+) -> BlobResult<KeySummary> {
     let stream = object.stream();
     Ok(KeySummary {
         key: key.clone(),
         uid: stream.map(|stream| identity_of(key, stream).uid),
         state: state_fingerprint(key, object),
-        spans: stream.map_or(Ok(Vec::new()), |stream| spans(stream, blobs))?,
+        spans: match object {
+            ObjectRef::Stream(stream) => spans(stream, blobs)?,
+            ObjectRef::Value(value) if has_member_spans => members::list_spans(value),
+            ObjectRef::Value(_) => Vec::new(),
+        },
     })
 }
 

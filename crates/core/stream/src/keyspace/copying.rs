@@ -29,6 +29,22 @@ impl Keyspace {
         keys
     }
 
+    /// At most about how much memory only an earlier clone keeps alive. A changed key counts with all its memory.
+    pub fn bytes_kept_by(&self, earlier: &Self) -> u64 {
+        // Listing more changes would hold up the shard.
+        const LISTED_CHANGES_MAX: u64 = 1 << 16;
+        // The chunks of the map that lead to a changed key are copied.
+        const PATH_BYTES: u64 = 4096;
+        if self.changes().wrapping_sub(earlier.changes()) > LISTED_CHANGES_MAX {
+            return u64::MAX;
+        }
+        let in_memory = |key: &StreamKey| {
+            let stored = earlier.object(key).map_or(0, |object| object.memory_bytes() as u64);
+            stored.saturating_sub(earlier.get(key).map_or(0, |stream| Usage::of(stream).cold_bytes))
+        };
+        self.keys_changed_since(earlier).iter().map(|key| PATH_BYTES + in_memory(key)).sum()
+    }
+
     /// Unlike [`Self::put`], this stores the object exactly as it is, apart from its version. It may share blobs with the one
     /// that it replaces.
     pub fn replace(&mut self, key: &StreamKey, object: Option<Object>) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_commands::Fields;
 use rivermark_commands::codec::wire_enum;
+use rivermark_commands::value::ValueType;
 use rivermark_types::Score;
 use rivermark_types::limits::STRING_BYTES_MAX;
 
@@ -42,6 +43,7 @@ pub(crate) enum ValueEdit {
         position: u64,
         item: Bytes,
     },
+    /// For a collection other than a list, it needs `versions::MEMBER_SPANS`.
     RemoveItems {
         position: u64,
         count: u64,
@@ -72,6 +74,15 @@ type Emit<'a> = &'a mut dyn FnMut(ValueEdit);
 impl ValueEdit {
     pub fn append(member: MemberRef<'_>) -> Self {
         Self::Append { number: member.number, name: member.name.to_bytes(), value: member.value.to_bytes() }
+    }
+
+    /// Adds a member that the collection lacks.
+    pub fn insert(kind: ValueType, position: usize, member: MemberRef<'_>) -> Self {
+        if kind == ValueType::List {
+            Self::InsertItem { position: position as u64, item: member.name.to_bytes() }
+        } else {
+            Self::Set { number: member.number, name: member.name.to_bytes(), value: member.value.to_bytes() }
+        }
     }
 }
 
@@ -177,14 +188,29 @@ fn edit_collection(collection: &mut Collection, edit: &ValueEdit) -> bool {
         {
             list.insert(*position as usize, Item::Borrowed(item));
         }
-        (Collection::List(list), ValueEdit::RemoveItems { position, count })
-            if position.saturating_add(*count) <= list.length() as u64 =>
+        (collection, ValueEdit::RemoveItems { position, count })
+            if position.saturating_add(*count) <= collection.length() as u64 =>
         {
-            list.remove(*position as usize..(position + count) as usize);
+            remove_members(collection, *position as usize..(position + count) as usize);
         }
         _ => return false,
     }
     true
+}
+
+fn remove_members(collection: &mut Collection, positions: Range<usize>) {
+    if let Collection::List(list) = collection {
+        list.remove(positions);
+        return;
+    }
+    let members = collection.members_from(positions.start).take(positions.len());
+    let names: Vec<Bytes> = members.map(|member| member.name.to_bytes()).collect();
+    match collection {
+        Collection::Hash(table) | Collection::Set(table) => _ = table.remove_all(&names),
+        // Removing a range would leave names to be swept, and a standby runs no timers.
+        Collection::SortedSet(set) => names.iter().for_each(|name| _ = set.remove(name)),
+        Collection::List(_) => {}
+    }
 }
 
 fn string_edits(old: &[u8], new: &[u8], emit: Emit<'_>) -> bool {

@@ -5,6 +5,7 @@ pub mod copies;
 pub(super) mod credentials;
 mod goal;
 pub(crate) mod leaders;
+pub(crate) mod pins;
 mod redundancy;
 pub(crate) mod refusals;
 mod replicas;

@@ -79,31 +79,22 @@ impl Leaderless {
     }
 }
 
-/// What docs/deployment.md asks for the log.
-const LEAST_LOG_BYTES: u64 = 384 << 20;
-
 fn of_node(node: &NodeStatus) -> NodeStatistics {
     let usage = node.usage;
     let storage = node.storage.unwrap_or_default();
+    let room = storage.room();
     let used = Size {
         stored: usage.map_or(0, |of| of.stored_bytes),
         // A node gives up the memory of entries when it needs it.
         memory: usage.map_or(0, |of| of.memory_resident_bytes.saturating_sub(storage.history_memory_bytes)),
-        // The log grows beyond its least size only while the disk has room.
-        disk: storage.disk_used_bytes.saturating_sub(storage.log_bytes.saturating_sub(LEAST_LOG_BYTES)),
+        disk: room.needed(),
     };
     let limit = Size {
         stored: usage.and_then(|of| of.maxmemory_bytes).unwrap_or(u64::MAX),
         memory: usage.and_then(|of| of.memory_limit_bytes).unwrap_or(u64::MAX),
-        disk: storage.disk_limit_bytes.unwrap_or(u64::MAX),
+        disk: room.limit.unwrap_or(u64::MAX),
     };
-    NodeStatistics {
-        used,
-        limit,
-        disk_reserve: storage.disk_reserve_bytes,
-        snapshot_room: storage.snapshot_room_bytes.unwrap_or(u64::MAX),
-        bytes_per_second: node.move_bytes_per_second,
-    }
+    NodeStatistics { used, limit, room, bytes_per_second: node.move_bytes_per_second }
 }
 
 fn of_shard(shard: &ShardStatus) -> ShardStatistics {

@@ -34,7 +34,7 @@ use crate::health::assembly::{all_routers, assemble};
 use crate::health::certificates::CertificateCheck;
 use crate::health::checks::clients::{self, ClientHints};
 use crate::health::checks::credentials::{self, ConfiguredPasswords, is_default_open};
-use crate::health::checks::{copies, leaders, pressure_findings, refusals};
+use crate::health::checks::{copies, leaders, pins, pressure_findings, refusals};
 use crate::health::events::Events;
 use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
@@ -279,6 +279,21 @@ impl HealthMonitor {
                 .leadership_hold()
                 .and_then(|hold| leaders::passed_over(self.cluster.id(), hold)),
         );
+        let node = self.cluster.id();
+        let clones = self.cluster.raft.clones();
+        hints.extend(pins::of_disk(
+            node,
+            self.disk.storage().disk_used_bytes,
+            &clones.pinned_disk_bytes_by_holder(),
+        ));
+        let usage = self.usage.lock().unwrap_or_default();
+        let holders = || clones.holders_of_memory();
+        hints.extend(pins::of_memory(
+            node,
+            usage.memory_resident_bytes,
+            usage.memory_retained_bytes,
+            holders,
+        ));
         hints
     }
 

@@ -107,6 +107,8 @@ fn storage(node: &Node, out: &mut Exposition) {
         ("rivermark_history_fetched_bytes_total", history.fetched_bytes),
         ("rivermark_disk_used_bytes", disk.disk_used_bytes),
         ("rivermark_disk_reserve_bytes", disk.disk_reserve_bytes),
+        ("rivermark_disk_reclaimable_bytes", disk.disk_reclaimable_bytes),
+        ("rivermark_disk_pinned_bytes", disk.disk_pinned_bytes),
         ("rivermark_next_snapshot_bytes", disk.next_snapshot_bytes),
         ("rivermark_disk_short", disk.is_disk_short.into()),
     ] {

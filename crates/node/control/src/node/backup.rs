@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rivermark_backup::{PointRequest, ShardAccess};
+use rivermark_backup::{NoPoint, PointRequest, ShardAccess};
 use rivermark_cluster::Topology;
 use rivermark_commands::command::Route;
 use rivermark_commands::point::ReadRequest;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::cluster::health::ClusterHealth;
+use rivermark_server::cluster::points::{self, backup::BackupFailure};
 use rivermark_server::cluster::shards::Shards;
-use rivermark_server::cluster::standby;
-use rivermark_shards::EncodedCommands;
+use rivermark_shards::{BackupShard, EncodedCommands};
 use rivermark_types::ShardId;
+use rivermark_wire::backup as wire;
 
 use crate::health::monitor::HealthMonitor;
 
@@ -52,14 +53,34 @@ impl ShardAccess for NodeAccess {
 
     fn take_point(&self, request: PointRequest) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async {
-            standby::take_point(&self.cluster, &self.shards, request).await.map_err(|_| LEADERLESS.to_owned())
+            points::take_for_archiver(&self.cluster, &self.shards, request)
+                .await
+                .map_err(|_| LEADERLESS.to_owned())
         })
     }
 
     fn read_point(&self, request: ReadRequest) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async {
-            standby::read_point(&self.shards, request).await.map_err(|_| LEADERLESS.to_owned())
+            points::read_for_archiver(&self.shards, request).await.map_err(|_| LEADERLESS.to_owned())
         })
+    }
+
+    fn take_backup_point(
+        &self,
+        request: wire::BackupPointRequest,
+    ) -> BoxFuture<'_, Result<wire::BackupPoint, NoPoint>> {
+        Box::pin(async move {
+            points::backup::take(&self.cluster, &self.shards, &request).await.map_err(|failure| match failure
+            {
+                BackupFailure::ShardDown { shard, reason } => NoPoint::ShardDown(shard, reason),
+                BackupFailure::Point(error) => NoPoint::Point(error),
+                other => NoPoint::Other(other.to_string()),
+            })
+        })
+    }
+
+    fn claim_point(&self, shard: ShardId, point: u64) -> Option<BackupShard> {
+        self.shards.host.claim_point(shard, point)
     }
 
     fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {

@@ -4,6 +4,7 @@ pub(crate) mod external;
 pub mod handle;
 pub mod health;
 pub mod outbox;
+pub mod points;
 pub(crate) mod policies;
 pub(crate) mod reply;
 pub mod scripts;

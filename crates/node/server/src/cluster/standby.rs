@@ -3,35 +3,34 @@
 //! The metadata shard decides the cluster's role, and each shard enforces it. So a change of the role is complete only once it is in
 //! the log of every shard. Their leaders finish one that was interrupted (`settings.rs`).
 
-mod failure;
-mod points;
 mod staging;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use rivermark_cluster::standby::{CopyProgress, CopySource, StandbyChange, StandbyRefusal};
+use rivermark_cluster::standby::{CopyProgress, CopySource, KnownStandby, StandbyChange, StandbyRefusal};
 use rivermark_cluster::{self as metadata, Topology};
 use rivermark_commands::Rejection;
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::StageMode;
 use rivermark_commands::command::{QueueCommand, Role, ShardPair};
 use rivermark_commands::outcome::{Changes, Transfer, Transfers};
-use rivermark_commands::point::{PointError, ReadRequest};
+use rivermark_commands::point::{PointError, Purpose, ReadRequest};
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::commands::parsed::StandbyRequest;
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_standby::messages::{self, CommitRequest, PointRequest};
-use rivermark_types::{ShardId, Stamp, StreamKey, StreamUid, UnixMillis};
+use rivermark_types::{ShardId, Stamp, StreamKey, StreamUid, UnixMillis, versions};
 use tokio::time::{Instant, sleep};
 
-use self::failure::Failure;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::health::ClusterHealth;
+use crate::cluster::points::{self, Failure, sealed};
 use crate::cluster::reply::{internal, reply_error};
 use crate::cluster::shards::Shards;
 
@@ -39,7 +38,7 @@ use crate::cluster::shards::Shards;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs a subcommand of XSTANDBY.
+/// Runs a subcommand of XSTANDBY. `peer` is absent for the console, through which no follower connects.
 ///
 /// # Errors
 /// A shard has no leader, or the cluster's role does not allow the request.
@@ -48,6 +47,7 @@ pub async fn execute(
     shards: &Shards,
     health: &dyn ClusterHealth,
     request: StandbyRequest,
+    peer: Option<IpAddr>,
 ) -> Result<Frame, ReplyError> {
     let now = cluster.raft.now();
     if request == (StandbyRequest::Promote { is_forced: false })
@@ -78,7 +78,10 @@ pub async fn execute(
         StandbyRequest::Point(request, patterns) => {
             let mut request: PointRequest = open_request(&request)?;
             request.selection.patterns = patterns;
-            reply(points::take(cluster, shards, request).await)
+            if let Some(peer) = peer {
+                note_standby(cluster, &request, peer);
+            }
+            reply(points::take_or_keep(cluster, shards, Purpose::Standby, request).await)
         }
         StandbyRequest::Read(request, patterns) => {
             let mut request: ReadRequest = open_request(&request)?;
@@ -121,40 +124,26 @@ pub async fn execute(
     }
 }
 
+/// Records that a standby has the cluster's data, so that an erasure can name it. The point does not wait for the metadata shard.
+fn note_standby(cluster: &ClusterHandle, request: &PointRequest, peer: IpAddr) {
+    let standby =
+        KnownStandby { id: request.reader, follower_host: peer.to_string(), seen_at: cluster.raft.now() };
+    let topology = cluster.topology();
+    if topology.version() >= versions::KNOWN_STANDBYS && standby.is_news(topology.known_standbys()) {
+        let raft = Arc::clone(&cluster.raft);
+        // After a failure, the next point tries again.
+        tokio::spawn(
+            async move { drop(raft.propose_metadata(metadata::Command::NoteStandby(standby)).await) },
+        );
+    }
+}
+
 fn open_request<T: WireValue>(request: &Bytes) -> Result<T, ReplyError> {
     messages::open(request).ok_or(ReplyError::StandbyRequestDamaged)
 }
 
-/// Returns the reply of XSTANDBY POINT, for an archiver.
-///
-/// # Errors
-/// A shard has no leader.
-pub async fn take_point(
-    cluster: &ClusterHandle,
-    shards: &Shards,
-    request: PointRequest,
-) -> Result<Bytes, ReplyError> {
-    sealed(points::take(cluster, shards, request).await)
-}
-
-/// Returns the reply of XSTANDBY READ, for an archiver.
-///
-/// # Errors
-/// The shard has no leader.
-pub async fn read_point(shards: &Shards, request: ReadRequest) -> Result<Bytes, ReplyError> {
-    sealed(points::read(shards, request).await)
-}
-
 fn reply<T: WireValue>(result: Result<T, Failure>) -> Result<Frame, ReplyError> {
     sealed(result).map(Frame::Bulk)
-}
-
-fn sealed<T: WireValue>(result: Result<T, Failure>) -> Result<Bytes, ReplyError> {
-    Ok(messages::seal_reply(match result {
-        Ok(value) => Ok(value),
-        Err(Failure::Point(error)) => Err(error),
-        Err(Failure::Error(error)) => return Err(error),
-    }))
 }
 
 /// Lists the changes. `now` is from before the shards are asked, so the reply covers every write that was acknowledged by then.
@@ -309,7 +298,7 @@ async fn prepare_promotion(cluster: &ClusterHandle, shards: &Shards, epoch: u64)
         return Ok(());
     }
     let point = progress.completed_point();
-    let fragments = messages::open(&progress.completion.into()).ok_or(PointError::Mismatch)?;
+    let fragments = messages::open_completion(&progress.completion).ok_or(PointError::Mismatch)?;
     staging::stage_fragments(shards, epoch, point, StageMode::Unlimited, fragments).await.map(drop)
 }
 
@@ -366,7 +355,7 @@ async fn change(cluster: &ClusterHandle, change: StandbyChange) -> Result<(), Re
     }
 }
 
-async fn progress(cluster: &ClusterHandle) -> Result<CopyProgress, ReplyError> {
+pub(super) async fn progress(cluster: &ClusterHandle) -> Result<CopyProgress, ReplyError> {
     let read = cluster.raft.propose_metadata(metadata::Command::Standby(StandbyChange::Read)).await;
     let Ok(metadata::Outcome::Progress { progress, .. }) = read else { return Err(ReplyError::ClusterDown) };
     Ok(progress)

@@ -55,7 +55,14 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::ConfigRewrite => config_command::rewrite(config).await,
         NodeCommand::Info(sections) => Ok(info::execute(node, &sections).await),
         NodeCommand::Standby(request) => {
-            Box::pin(standby::execute(&node.cluster, &node.shards, &*node.health, *request)).await
+            Box::pin(standby::execute(
+                &node.cluster,
+                &node.shards,
+                &*node.health,
+                *request,
+                Some(client.peer().ip()),
+            ))
+            .await
         }
         NodeCommand::FollowerRename { rename, follower } => {
             return Box::pin(moves::rename_for_follower(node, *rename, follower)).await;

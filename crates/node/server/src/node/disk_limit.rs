@@ -1,7 +1,7 @@
 //! The limit of the disk: `maxdisk`, or the file system.
 //!
-//! A node keeps a reserve for its log, for collecting garbage and for its next snapshot. While less than that is left, it puts a hold on every shard
-//! that it has a replica of, and rejects writes from its own clients, as it does for [memory](super::memory_limit).
+//! While less than the reserve of its [`Room`] is left, a node puts a hold on every shard that it has a replica of, and rejects writes from
+//! its own clients, as it does for [memory](super::memory_limit). Before that, it revokes the clones that pin deleted files.
 //!
 //! A file system that is mostly filled by others has a smaller reserve. The node then stops writes only if a shard would otherwise
 //! lose its quorum, as it does when its nodes share the file system. One stray file must not stop shards that have a majority
@@ -16,9 +16,9 @@ use futures_util::future::join_all;
 use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
 use rivermark_config::Config;
-use rivermark_fs::SpaceBudget;
-use rivermark_raft::{DiskPressure, DiskUsage};
+use rivermark_raft::Need;
 use rivermark_types::NodeId;
+use rivermark_types::room::Room;
 use rivermark_wire::peer::StorageStatus;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -30,9 +30,6 @@ use crate::cluster::health::ClusterHealth;
 use crate::cluster::outbox::DiskRoom;
 use crate::cluster::shards::Shards;
 
-const GIB: u64 = 1 << 30;
-/// Enough for three nodes to open their next log segments, and to write their snapshots.
-const SHARED_RESERVE: u64 = GIB / 2;
 const ENFORCE_INTERVAL: Duration = Duration::from_millis(200);
 const HOLD_TIMEOUT: Duration = Duration::from_millis(300);
 const ROOM_TIMEOUT: Duration = Duration::from_secs(1);
@@ -98,18 +95,24 @@ impl DiskLimit {
             usage.available_bytes.saturating_add(spooled_before.max(self.spools.used_bytes()));
         let history = raft.history_stats();
         let replicas = raft.replicas();
-        let space = Space::of(&usage, history.fresh_bytes, maxdisk, self.is_short());
-        self.spools.set_max(self.config.maxdisk_clients.get(), space.room());
+        let room = Room::of(&usage, maxdisk, self.is_short());
+        self.spools.set_max(self.config.maxdisk_clients.get(), room.free());
+        if room.needs_pinned() {
+            raft.clones().revoke(Need::Disk);
+        }
         // Writes take no space on a node without stream shards.
-        let is_low = space.is_short && !replicas.is_empty();
-        raft.set_disk_pressure(
-            if is_low { space.pressure() } else { DiskPressure::None },
-            space.room().unwrap_or(u64::MAX),
-        );
-        let is_short = is_low && (!space.is_shared || endangers_quorum(cluster, health).await);
+        let is_low = room.is_short && !replicas.is_empty();
+        raft.set_room(Room { is_short: is_low, ..room });
+        let is_short = is_low && (!room.is_shared || endangers_quorum(cluster, health).await);
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
             let what = if is_short { "is nearly full: rejecting writes" } else { "has enough space again" };
-            tracing::warn!(space.used, space.limit, space.reserve, maxdisk, "the disk {what}");
+            tracing::warn!(
+                space.used = room.used,
+                space.limit = room.limit,
+                space.reserve = room.reserve,
+                maxdisk,
+                "the disk {what}"
+            );
         }
         // The log is left out, because it grows and shrinks by hundreds of megabytes all the time.
         growth.note(Instant::now(), usage.snapshot_bytes + usage.history_bytes);
@@ -118,24 +121,22 @@ impl DiskLimit {
             history_memory_max_bytes: history.memory_max,
             cache_hits: history.cache_hits,
             cache_misses: history.cache_misses,
-            disk_used_bytes: space.used,
-            disk_limit_bytes: space.limit,
-            disk_reserve_bytes: space.reserve,
+            disk_used_bytes: room.used,
+            disk_limit_bytes: room.limit,
+            disk_reserve_bytes: room.reserve,
             disk_full_in_seconds: if is_short {
                 Some(0)
             } else {
-                space.room().and_then(|room| growth.seconds_for(room))
+                room.free().and_then(|free| growth.seconds_for(free))
             },
             is_disk_short: is_short,
             next_snapshot_bytes: usage.next_snapshot_bytes,
-            log_bytes: usage.log_bytes,
-            snapshot_room_bytes: (usage.available_bytes != u64::MAX)
-                .then(|| SpaceBudget::largest_within(usage.available_bytes + usage.transient_bytes)),
-            disk_missing_bytes: if is_short {
-                missing_bytes(&usage, history.fresh_bytes, maxdisk)
-            } else {
-                0
-            },
+            log_bytes: room.log,
+            snapshot_room_bytes: Some(room.planned_snapshot_max).filter(|bytes| *bytes != u64::MAX),
+            disk_missing_bytes: if is_short { usage.missing_bytes(maxdisk) } else { 0 },
+            disk_free_bytes: room.free(),
+            disk_reclaimable_bytes: room.reclaimable(),
+            disk_pinned_bytes: room.pinned,
         };
         if is_short {
             let hold = || vec![Command::Bound(Bound::DiskHoldMs(HOLD_MS))];
@@ -149,7 +150,7 @@ pub fn disk_room(health: &Arc<dyn ClusterHealth>) -> DiskRoom {
     let health = Arc::clone(health);
     Box::new(move |node| {
         let health = Arc::clone(&health);
-        Box::pin(async move { health.storage_of(node, ROOM_TIMEOUT).await?.disk_room() })
+        Box::pin(async move { health.storage_of(node, ROOM_TIMEOUT).await?.room().free() })
     })
 }
 
@@ -164,98 +165,13 @@ async fn endangers_quorum(cluster: &ClusterHandle, health: &dyn ClusterHealth) -
         health
             .storage_of(node, PEER_TIMEOUT)
             .await
-            .filter(|storage| storage.disk_room() != Some(0))
+            .filter(|storage| storage.room().free() != Some(0))
             .map(|_| node)
     };
     let sound: Vec<NodeId> = join_all(peers.into_iter().map(if_sound)).await.into_iter().flatten().collect();
     shards().any(|shard| {
         shard.replicas.iter().filter(|node| sound.contains(node)).count() * 2 <= shard.replicas.len()
     })
-}
-
-/// The bytes of a data directory, measured against the limit that leaves it the least room.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Space {
-    used: u64,
-    /// `None` without `maxdisk`, if the size of the file system is unknown.
-    limit: Option<u64>,
-    reserve: u64,
-    is_short: bool,
-    /// Whether the limit is that of a file system which others have mostly filled.
-    is_shared: bool,
-}
-
-impl Space {
-    /// `fresh` bytes are still in memory, and count as written.
-    fn of(usage: &DiskUsage, fresh: u64, maxdisk: u64, was_short: bool) -> Self {
-        let own = usage.log_bytes + usage.snapshot_bytes + usage.history_bytes;
-        let used = own + fresh;
-        let within = |limit: u64, reserve: u64, margin: u64, is_shared: bool| Self {
-            used,
-            limit: Some(limit),
-            reserve,
-            // Without the margin, each small file that is collected would start and stop the producers.
-            is_short: limit.saturating_sub(used) < reserve + if was_short { margin } else { 0 }
-                || limit < used,
-            is_shared,
-        };
-        let of_file_system =
-            (usage.total_bytes != u64::MAX && usage.available_bytes != u64::MAX).then(|| {
-                let others = usage.total_bytes.saturating_sub(usage.available_bytes + usage.transient_bytes);
-                let is_shared = used < others / 2;
-                let least = least_reserve(usage.total_bytes, is_shared);
-                let for_snapshot = SpaceBudget::needed_for(usage.next_snapshot_bytes);
-                let reserve = least.max(for_snapshot);
-                // That is what the reserve is for. The rest of it must stay free for the log.
-                let for_log = for_snapshot - usage.next_snapshot_bytes;
-                let transient = usage.transient_bytes.min(reserve - for_log);
-                within(own.saturating_add(usage.available_bytes) + transient, reserve, least / 16, is_shared)
-            });
-        // An unfinished snapshot does not count towards `maxdisk`.
-        let least = least_reserve(maxdisk, false);
-        let limits = of_file_system
-            .into_iter()
-            .chain((maxdisk > 0).then(|| within(maxdisk, least, least / 16, false)));
-        let tightest =
-            limits.min_by_key(|space| (!space.is_short, space.is_short && space.is_shared, space.room()));
-        tightest.unwrap_or(Self { used, limit: None, reserve: 0, is_short: false, is_shared: false })
-    }
-
-    /// For a disk that is short.
-    fn pressure(&self) -> DiskPressure {
-        let left = self.limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.used));
-        if left < self.reserve / 2 { DiskPressure::Critical } else { DiskPressure::Short }
-    }
-
-    /// How much more may be written.
-    fn room(&self) -> Option<u64> {
-        Some(self.limit?.saturating_sub(self.used + self.reserve))
-    }
-}
-
-fn least_reserve(size: u64, is_shared: bool) -> u64 {
-    if is_shared { SHARED_RESERVE.min(size / 4) } else { (size / 20).clamp(GIB, 16 * GIB).min(size / 3) }
-}
-
-/// By how much the disk, and `maxdisk` if it is set, must grow before a node that is short accepts writes again. The reserve grows
-/// with them.
-fn missing_bytes(usage: &DiskUsage, fresh: u64, maxdisk: u64) -> u64 {
-    let is_short_with = |more: u64| {
-        let available_bytes = usage.available_bytes.saturating_add(more);
-        let grown =
-            DiskUsage { available_bytes, total_bytes: usage.total_bytes.saturating_add(more), ..*usage };
-        Space::of(&grown, fresh, if maxdisk > 0 { maxdisk.saturating_add(more) } else { 0 }, true).is_short
-    };
-    let mut candidates = 0..1_u64 << 50;
-    while !candidates.is_empty() {
-        let middle = candidates.start.midpoint(candidates.end);
-        if is_short_with(middle) {
-            candidates.start = middle + 1;
-        } else {
-            candidates.end = middle;
-        }
-    }
-    candidates.start
 }
 
 /// Samples of the stored bytes.
@@ -282,91 +198,6 @@ impl Growth {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const MIB: u64 = 1 << 20;
-
-    /// In MiB.
-    fn disk(total: u64, own: u64, others: u64) -> DiskUsage {
-        DiskUsage {
-            log_bytes: own * MIB / 2,
-            snapshot_bytes: own * MIB / 4,
-            history_bytes: own * MIB / 4,
-            available_bytes: (total - own - others) * MIB,
-            total_bytes: total * MIB,
-            ..DiskUsage::default()
-        }
-    }
-
-    #[test]
-    fn the_reserve_is_a_twentieth_within_bounds() {
-        for (size, reserve) in [(1500, 500), (4096, 1024), (40_000, 2000), (1 << 20, 16_384)] {
-            assert_eq!(Space::of(&disk(size, 100, 0), 0, 0, false).reserve, reserve * MIB, "{size}");
-            assert_eq!(
-                Space::of(&disk(1 << 30, 100, 0), 0, size * MIB, false).reserve,
-                reserve * MIB,
-                "{size}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_node_is_short_of_space_below_its_reserve() {
-        // The reserve of the file system is 2,000 MiB.
-        for (case, own, others, fresh, maxdisk, was_short, expected) in [
-            ("at the reserve", 38_000, 0, 0, 0, false, (40_000, false)),
-            ("below it", 38_001, 0, 0, 0, false, (40_000, true)),
-            ("fresh blobs", 37_900, 0, 101, 0, false, (40_000, true)),
-            ("hardly any space came back", 37_900, 0, 0, 0, true, (40_000, true)),
-            ("enough came back", 37_800, 0, 0, 0, true, (40_000, false)),
-            ("half is its own", 19_500, 19_500, 0, 0, false, (20_500, true)),
-            ("less than half", 19_499, 19_501, 0, 0, false, (20_499, false)),
-            ("at the reserve of a shared one", 1000, 38_488, 0, 0, false, (1512, false)),
-            ("below that", 1000, 38_489, 0, 0, false, (1511, true)),
-            ("within maxdisk", 1000, 0, 0, 1500, false, (1500, false)),
-            ("near maxdisk", 1000, 0, 1, 1500, false, (1500, true)),
-            ("maxdisk holds whatever others use", 1001, 38_999, 0, 1500, false, (1500, true)),
-            ("maxdisk beyond the file system", 38_001, 0, 0, 90_000, false, (40_000, true)),
-        ] {
-            let space = Space::of(&disk(40_000, own, others), fresh * MIB, maxdisk * MIB, was_short);
-            assert_eq!((space.limit, space.is_short), (Some(expected.0 * MIB), expected.1), "{case}");
-        }
-    }
-
-    #[test]
-    fn the_reserve_holds_the_next_snapshot_also_while_that_is_written() {
-        // The least reserve is 1,024 MiB.
-        for (case, snapshot, free, written, is_short) in [
-            ("a small snapshot changes nothing", 800, 1024, 0, false),
-            ("a large one just fits", 1400, 1528, 0, false),
-            ("it would not", 1400, 1527, 0, true),
-            ("it is almost written", 1400, 228, 1300, false),
-            ("the log has grown meanwhile", 1400, 227, 1300, true),
-            ("two at once leave the log no room", 1400, 127, 2000, true),
-        ] {
-            let usage = DiskUsage {
-                next_snapshot_bytes: snapshot * MIB,
-                transient_bytes: written * MIB,
-                ..disk(6000, 6000 - free - written, written)
-            };
-            assert_eq!(Space::of(&usage, 0, 0, false).is_short, is_short, "{case}");
-        }
-    }
-
-    #[test]
-    fn the_missing_space_is_just_enough_to_accept_writes_again() {
-        let usage = DiskUsage { next_snapshot_bytes: 1400 * MIB, ..disk(4381, 3320, 0) };
-        assert_eq!(missing_bytes(&usage, 0, 0), (1400 + 128 + 64 - 1061) * MIB);
-        let missing = missing_bytes(&disk(1 << 20, 1100, 0), 0, 1500 * MIB);
-        let is_short = |more| Space::of(&disk(1 << 20, 1100, 0), 0, 1500 * MIB + more, true).is_short;
-        assert_eq!([missing - MIB, missing].map(is_short), [true, false]);
-    }
-
-    #[test]
-    fn a_file_system_of_unknown_size_sets_no_limit() {
-        let usage = DiskUsage { available_bytes: u64::MAX, total_bytes: u64::MAX, ..disk(100, 100, 0) };
-        let limit = |maxdisk| Space::of(&usage, 0, maxdisk, false);
-        assert_eq!((limit(0).limit, limit(0).is_short, limit(1).is_short), (None, false, true));
-    }
 
     #[test]
     fn the_forecast_follows_the_last_hour() {

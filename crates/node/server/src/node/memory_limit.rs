@@ -66,7 +66,7 @@ impl MemoryLimit {
         self.stored.load(Ordering::Relaxed)
     }
 
-    /// What snapshots and backups kept alive a moment ago.
+    /// What snapshots, backups and points kept alive a moment ago.
     pub fn retained_bytes(&self) -> u64 {
         self.retained.load(Ordering::Relaxed)
     }
@@ -195,22 +195,22 @@ impl MemoryLimit {
 
         // Like the page cache, entries that can be dropped count as available.
         let droppable = entries.saturating_sub(HISTORY_MEMORY_MIN);
-        let images = cluster.raft.images();
+        let clones = cluster.raft.clones();
+        let has_clones = clones.may_pin_memory();
         let retained = &mut detector.retained;
-        // After a flush, an image may keep alive all that the machines had.
-        let is_guarded =
-            resident >= self.meter.guarded_bytes_min() || (images.any() && retained.is_measured());
+        // After a flush, a clone may keep alive all that the machines had.
+        let is_guarded = resident >= self.meter.guarded_bytes_min() || (has_clones && retained.is_measured());
         let real = real.filter(|_| is_guarded);
         let real = real.map(|real| RealMemory { available_bytes: real.available_bytes + droppable, ..real });
         match real {
             Some(_) => {
                 let overhead = self.meter.anonymous_bytes().cast_signed() - resident.cast_signed();
-                retained.note(Sample { at: Instant::now(), has_images: images.any(), overhead });
+                retained.note(Sample { at: Instant::now(), has_clones, overhead });
             }
             None => *retained = RetainedMemory::default(),
         }
         self.retained.store(retained.bytes(), Ordering::Relaxed);
-        images.set_over_limit(
+        clones.set_lacks_memory(
             real.is_some_and(|real| retained.is_over_limit(real.available_bytes, reserve(&real))),
         );
         let real = real.map(|real| RealMemory {

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rivermark_tasks::{Ticker, offload};
+use rivermark_types::room::{DiskUsage, Room};
 use rivermark_types::{BlobId, NodeId};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -18,25 +19,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const QUIET_AFTER: Duration = Duration::from_secs(20);
 const QUIET_BYTES_MAX: u64 = 1 << 20;
 const MEASURE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Four segments of the log.
-const EXHAUSTED_BELOW_BYTES: u64 = 256 << 20;
-/// With less room, spare segments must not be the reason why writes are refused.
-const TIGHT_BELOW_BYTES: u64 = 128 << 20;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskUsage {
-    pub log_bytes: u64,
-    pub snapshot_bytes: u64,
-    pub history_bytes: u64,
-    /// The predicted size of the largest snapshot that would be taken now.
-    pub next_snapshot_bytes: u64,
-    /// Snapshots that are being written or received, or were replaced while they are sent. Their space comes back by itself, and
-    /// is in no other field.
-    pub transient_bytes: u64,
-    /// The free space of the file system; `u64::MAX` if it is not known.
-    pub available_bytes: u64,
-    pub total_bytes: u64,
-}
 
 pub(crate) async fn usage(directory: &Arc<DataDirectory>, hosted: &HostedReplicas) -> DiskUsage {
     let before = transient_bytes(directory, hosted);
@@ -47,7 +29,8 @@ pub(crate) async fn usage(directory: &Arc<DataDirectory>, hosted: &HostedReplica
             let path = directory.path();
             let available = fs.available_bytes(path).unwrap_or(u64::MAX);
             let total = fs.total_bytes(path).unwrap_or(u64::MAX);
-            directory.history.set_disk_exhausted(available < EXHAUSTED_BELOW_BYTES.min(total / 4));
+            let usage = DiskUsage { available_bytes: available, total_bytes: total, ..DiskUsage::UNKNOWN };
+            directory.history.set_disk_exhausted(Room::of(&usage, 0, false).is_exhausted());
             *directory.space.bytes.lock() = Some((available, total));
             directory.space.is_measuring.store(false, Ordering::Release);
         });
@@ -59,6 +42,8 @@ pub(crate) async fn usage(directory: &Arc<DataDirectory>, hosted: &HostedReplica
         log_bytes: directory.log.as_ref().map_or(0, |log| log.disk_bytes()),
         snapshot_bytes: history.running().iter().map(|replica| replica.snapshot().bytes).sum(),
         history_bytes: history.store.usage().1,
+        pinned_bytes: history.clones.pinned_disk_bytes(),
+        fresh_bytes: history.stats().fresh_bytes,
         next_snapshot_bytes: history
             .running()
             .iter()
@@ -98,7 +83,7 @@ pub(crate) async fn reclaim(
             written = counters.bytes_written;
             written_at = Instant::now();
         }
-        let is_disk_tight = history.is_disk_short() || history.disk_room() < TIGHT_BELOW_BYTES;
+        let is_disk_tight = history.is_disk_short() || !history.room().allows_spare_segments();
         let releases_spares =
             counters.spare_segments > 0 && (is_disk_tight || written_at.elapsed() >= QUIET_AFTER);
         let mut departed = history.store.shards();

@@ -10,6 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_raft_log::{Erasure, OnDurable, RaftLog};
 use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::offload;
+use rivermark_tiering::Need;
 use rivermark_types::ShardId;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -55,8 +56,12 @@ impl RaftNode {
     ) -> BoxFuture<'_, Result<Vec<PathBuf>, EraseError>> {
         Box::pin(async move {
             let Some(log) = &self.directory.log else { return Ok(Vec::new()) };
-            let mut run =
-                ErasureTask { node: self, replicas: self.hosted.all(), awaited: "its disk".to_owned() };
+            let mut run = ErasureTask {
+                node: self,
+                replicas: self.hosted.all(),
+                began: Instant::now(),
+                awaited: "its disk".to_owned(),
+            };
             let erased = timeout_at(deadline, run.erase(log, &applied)).await;
             erased.unwrap_or(Err(EraseError::TimedOut(run.awaited)))
         })
@@ -66,6 +71,7 @@ impl RaftNode {
 struct ErasureTask<'a> {
     node: &'a RaftNode,
     replicas: Vec<Arc<Replica>>,
+    began: Instant,
     /// For people.
     awaited: String,
 }
@@ -92,6 +98,7 @@ impl ErasureTask<'_> {
         }
         let history = &directory.history;
         let is_gone = || {
+            history.clones.revoke(Need::Erasure);
             history
                 .store
                 .shards()
@@ -154,8 +161,13 @@ impl ErasureTask<'_> {
         if history.is_erased(erasure) == Some(false) {
             return Err(EraseError::NoRoom(shard));
         }
-        let what = format!("a backup, a read or a transfer to release old files of shard {shard}");
-        self.wait_for(what, || !history.files.has_retired_files()).await?;
+        let clones = self.node.clones();
+        clones.revoke_taken_before(shard, self.began);
+        let is_released = || {
+            clones.revoke(Need::Erasure);
+            !history.files.has_retired_files()
+        };
+        self.wait_for(format!("a read or a move to release old files of shard {shard}"), is_released).await?;
         let files = Arc::clone(&history.files);
         offload(move || files.sync_removals()).await.map_err(failed)?.map_err(failed)
     }

@@ -32,10 +32,10 @@ use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
 use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::{drop_in_background, offload};
-use rivermark_tiering::Fetcher;
 use rivermark_tiering::{
     Amender, CopyingBlobs, EntryBlobs, InheritedDamage, LoggedAttach, MachineCell, ReplicaHistory,
 };
+use rivermark_tiering::{Fetcher, Holder};
 use rivermark_types::{ReplicaId, SessionId, ShardId, Term, UnixMillis};
 use tokio::time::Instant;
 
@@ -386,7 +386,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let fork = self.cell.read(StateMachine::fork);
         let garbage = self.history.begin_snapshot(fork.last_blob());
-        let fork = Some((fork, self.history.hold_image()));
+        let fork = Some((fork, self.history.note_clone(Holder::Snapshot)));
         self.cell.note_snapshot();
         let snapshots = self.snapshots.clone();
         let log = self.log.clone();

@@ -331,7 +331,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         };
         let (parts, received) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
         // The peer fetches the snapshot's blobs before it responds. Those of a superseded one may have been collected.
-        let Some((_pin, history_bytes)) =
+        let Some((held, history_bytes)) =
             (self.network.pin_snapshot)(self.network.shard, data.covered().get())
         else {
             return Err(StreamingError::Network(NetworkError::new(&Status::aborted(
@@ -349,6 +349,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let response = tokio::select! {
             response = sending => response,
             closed = &mut cancel => return Err(closed.into()),
+            // The next attempt sends a later snapshot, and the peer keeps the files that it has fetched.
+            _ = held.revoked() => {
+                let status = Status::aborted("the node needs the space of the snapshot's deleted files");
+                return Err(StreamingError::Network(NetworkError::new(&status)));
+            }
             () = &mut stalled => return Err(StreamingError::Timeout(Timeout {
                 action: RPCTypes::InstallSnapshot,
                 id: self.network.replica,

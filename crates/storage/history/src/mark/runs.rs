@@ -84,7 +84,7 @@ impl Runs {
             let fs = Arc::clone(&history.shared.fs);
             let (_, path, file) = create_temporary(history).ok()?;
             self.file =
-                Some(RunFile { budget: SpaceBudget::measure(&*fs, &path), fs, path, file, length: 0 });
+                Some(RunFile { budget: SpaceBudget::for_history(&*fs, &path), fs, path, file, length: 0 });
         }
         let RunFile { file, budget, length, .. } = self.file.as_mut()?;
         let mut bytes = Vec::new();

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use rivermark_fs::{SharedFileSystem, SpaceBudget, remove_with_files};
+use rivermark_fs::{SharedFileSystem, remove_with_files, room_at};
 use rivermark_types::limits::SNAPSHOT_META_BYTES_MAX;
+use rivermark_types::room::Room;
 use rivermark_types::{LogIndex, ShardId};
 
 use super::format::{FileIdentity, Rank};
@@ -112,9 +113,9 @@ impl SnapshotStore {
         Snapshot::open(&*self.0.fs, &self.path(identity), identity).map(Some)
     }
 
-    /// The size of the largest snapshot that fits on the disk now.
-    pub fn room(&self) -> u64 {
-        SpaceBudget::for_snapshot(&*self.0.fs, &self.0.directory).left()
+    /// Measures the room for a snapshot that is begun now.
+    pub fn room(&self) -> Room {
+        room_at(&*self.0.fs, &self.0.directory)
     }
 
     /// The size of the files whose writers still exist. It does not wait for the disk.

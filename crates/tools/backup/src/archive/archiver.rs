@@ -42,9 +42,13 @@ const KEEP_INTERVAL: Duration = Duration::from_millis(POINT_IDLE_MS_MAX / 4);
 const UNCHANGED_POINT_INTERVAL: Duration = Duration::from_secs(600);
 const FIRST_RETRY_AFTER: Duration = Duration::from_millis(100);
 const POINT_RETRY_MAX: Duration = Duration::from_secs(2);
+/// An attempt that loses its point has read and written in vain.
+const LOST_POINT_RETRY_MAX: Duration = Duration::from_secs(30);
 const FULL_COPY_RETRY_MAX: Duration = Duration::from_secs(300);
 /// So many failures in a row are no failover any more.
 const FAILURES_TOLERATED: u32 = 8;
+/// One may be lost in a failover.
+const LOST_DELTAS_MAX: u32 = 2;
 
 #[derive(Clone, Debug)]
 pub(super) struct Options {
@@ -100,6 +104,8 @@ struct OpenChain {
     began_at: UnixMillis,
     size: ChainSize,
     files: BTreeMap<Name, Part>,
+    /// How many attempts at the next delta have lost their points after they had written files.
+    lost_deltas: u32,
 }
 
 /// What a point builds on.
@@ -125,11 +131,13 @@ impl State {
                 full_copy_bytes: full_copy.parts.iter().map(|part| part.bytes).sum(),
                 ..ChainSize::default()
             };
-            self.chain = Some(OpenChain { next, began_at: header.time, size, files: BTreeMap::new() });
+            self.chain =
+                Some(OpenChain { next, began_at: header.time, size, files: BTreeMap::new(), lost_deltas: 0 });
         }
         if let Some(chain) = &mut self.chain {
             chain.next.sequence = header.sequence.next();
             chain.next.point = header.point;
+            chain.lost_deltas = 0;
             chain.files.extend(header.files());
             chain.size.deltas += 1;
             chain.size.delta_bytes +=
@@ -301,6 +309,7 @@ impl<'a, S: Source> Archiver<'a, S> {
 
     async fn store_points(&self) -> anyhow::Result<Infallible> {
         let mut failures = 0;
+        let mut lost_points = 0;
         loop {
             let Some(parent) = self.parent() else {
                 self.full_copy_written.notified().await;
@@ -310,6 +319,7 @@ impl<'a, S: Source> Archiver<'a, S> {
             let due = match self.store_point(&parent, failures).await {
                 Ok(()) => {
                     failures = 0;
+                    lost_points = 0;
                     if !std::mem::take(&mut self.state.borrow_mut().point_problem).is_empty() {
                         say!("points are stored again");
                     }
@@ -318,7 +328,12 @@ impl<'a, S: Source> Archiver<'a, S> {
                 Err(error) => {
                     failures += 1;
                     self.note_failed_point(&parent, &error, failures).await?;
-                    Instant::now() + backoff(failures, POINT_RETRY_MAX)
+                    let mut wait = backoff(failures, POINT_RETRY_MAX);
+                    if is_point_gone(&error) {
+                        lost_points += 1;
+                        wait = wait.max(backoff(lost_points, LOST_POINT_RETRY_MAX));
+                    }
+                    Instant::now() + wait
                 }
             };
             let wait = async {
@@ -369,6 +384,9 @@ impl<'a, S: Source> Archiver<'a, S> {
             match self.keeping(&[parent.point, point.id], self.capture(parent, &point, &mut records)).await {
                 Ok(header) => header,
                 Err(error) => {
+                    if is_point_gone(&error) && !parent.sequence.is_base() {
+                        self.note_lost_delta(records.parts.len());
+                    }
                     records.discard_after(0).await;
                     return Err(error);
                 }
@@ -393,6 +411,15 @@ impl<'a, S: Source> Archiver<'a, S> {
         Ok(())
     }
 
+    /// A delta must be read from one point, but a full copy can go on with the next. So a chain whose large deltas keep being
+    /// interrupted ends.
+    fn note_lost_delta(&self, parts: usize) {
+        if let Some(chain) = self.state.borrow_mut().chain.as_mut().filter(|_| parts > 0) {
+            chain.lost_deltas += 1;
+            self.chain_changed.notify_one();
+        }
+    }
+
     /// Returns the header, without the places of the records.
     async fn capture(
         &self,
@@ -402,7 +429,7 @@ impl<'a, S: Source> Archiver<'a, S> {
     ) -> anyhow::Result<Header> {
         let Parent { sequence, full_copy, .. } = parent;
         let metadata = self.source.metadata();
-        let capture = Capture { source: self.source, output: &self.output, point, mib_per_second: 0 };
+        let capture = Capture::new(self.source, &self.output, point, 0);
         let mut compared = capture.add_changes(parent.point, (sequence.chain, full_copy), records).await?;
         if mutants::is_on(Mutant::ArchiveComparisonAsChanges) {
             compared.clear();
@@ -483,10 +510,10 @@ impl<'a, S: Source> Archiver<'a, S> {
             self.chain_changed.notified().await;
             let sequence = {
                 let state = self.state.borrow();
-                let is_due = state
-                    .chain
-                    .as_ref()
-                    .is_none_or(|chain| needs_new_base(chain.size, self.options.chain_bytes_min));
+                let is_due = state.chain.as_ref().is_none_or(|chain| {
+                    chain.lost_deltas >= LOST_DELTAS_MAX
+                        || needs_new_base(chain.size, self.options.chain_bytes_min)
+                });
                 if !is_due || state.next_base.is_some() {
                     continue;
                 }
@@ -508,14 +535,10 @@ impl<'a, S: Source> Archiver<'a, S> {
         let mut failures = 0;
         loop {
             let position = writer.next;
+            let progress = writer.progress();
             let attempt = async {
                 let point = self.take(writer.full_copy.reader, 0, failures).await?;
-                let capture = Capture {
-                    source: self.source,
-                    output: &self.output,
-                    point: &point,
-                    mib_per_second: self.options.mib_per_second,
-                };
+                let capture = Capture::new(self.source, &self.output, &point, self.options.mib_per_second);
                 self.keeping(&[point.id], writer.write(&capture)).await.map(|()| point.id)
             };
             match attempt.await {
@@ -525,7 +548,7 @@ impl<'a, S: Source> Archiver<'a, S> {
                     return Parent { sequence, full_copy: Rc::new(writer.full_copy), point };
                 }
                 Err(error) => {
-                    failures = if writer.next == position { failures + 1 } else { 1 };
+                    failures = if writer.progress() == progress { failures + 1 } else { 1 };
                     if failures > FAILURES_TOLERATED {
                         note(
                             &mut self.state.borrow_mut().full_copy_problem,
@@ -534,8 +557,14 @@ impl<'a, S: Source> Archiver<'a, S> {
                     }
                     // Without a chain, no point is stored meanwhile.
                     let is_urgent = self.state.borrow().chain.is_none() && !is_unreadable(&error);
-                    sleep(backoff(failures, if is_urgent { POINT_RETRY_MAX } else { FULL_COPY_RETRY_MAX }))
-                        .await;
+                    let wait_max = if !is_urgent {
+                        FULL_COPY_RETRY_MAX
+                    } else if is_point_gone(&error) {
+                        LOST_POINT_RETRY_MAX
+                    } else {
+                        POINT_RETRY_MAX
+                    };
+                    sleep(backoff(failures, wait_max)).await;
                 }
             }
         }
@@ -544,6 +573,10 @@ impl<'a, S: Source> Archiver<'a, S> {
 
 fn backoff(failures: u32, max: Duration) -> Duration {
     (FIRST_RETRY_AFTER * 2u32.pow(failures.saturating_sub(1).min(16))).min(max)
+}
+
+fn is_point_gone(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(PointError::PointGone))
 }
 
 fn is_unreadable(error: &anyhow::Error) -> bool {

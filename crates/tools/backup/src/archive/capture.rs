@@ -1,7 +1,11 @@
 //! Reads the keys of a point, or its changes, from the cluster into records.
 
+use std::cell::Cell;
+
 use anyhow::Context;
-use rivermark_commands::point::{KeyRange, KeySummary, PreviousState, ReadRequest, ReadTask, Selection};
+use rivermark_commands::point::{
+    KeyRange, KeySummary, Page, PreviousState, ReadRequest, ReadTask, Selection,
+};
 use rivermark_standby::messages::Point;
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 use tokio::time::{Instant, sleep_until};
@@ -15,20 +19,21 @@ use crate::live::time_to_read;
 const LISTED_KEYS_MAX: u32 = 16_384;
 
 pub(super) struct Capture<'a, S> {
-    pub source: &'a S,
-    pub output: &'a Output,
+    source: &'a S,
+    output: &'a Output,
     pub point: &'a Point,
-    /// 0 for no limit.
-    pub mib_per_second: u32,
+    mib_per_second: u32,
+    next_read_at: Cell<Instant>,
 }
 
-impl<S: Source> Capture<'_, S> {
-    /// Adds some keys from a position on. Returns their summaries, and the last position that they cover.
-    pub async fn add_keys(
-        &self,
-        first: KeyPosition,
-        out: &mut Records<'_>,
-    ) -> anyhow::Result<(Vec<KeySummary>, KeyPosition)> {
+impl<'a, S: Source> Capture<'a, S> {
+    /// A rate of 0 is no limit.
+    pub fn new(source: &'a S, output: &'a Output, point: &'a Point, mib_per_second: u32) -> Self {
+        Self { source, output, point, mib_per_second, next_read_at: Cell::new(Instant::now()) }
+    }
+
+    /// Lists some keys from a position on. Returns their shard, their summaries, and the last position that they cover.
+    pub async fn list(&self, first: KeyPosition) -> anyhow::Result<(ShardId, Vec<KeySummary>, KeyPosition)> {
         let mut ranges =
             self.point.shards.iter().flat_map(|it| it.slots.iter().map(|slots| (it.shard, *slots)));
         let (shard, (_, last)) = ranges
@@ -38,11 +43,7 @@ impl<S: Source> Capture<'_, S> {
         let keys = KeyRange::Between(first, last);
         let list = ReadTask::ListPoint { point: self.point.id, keys, count_max: LISTED_KEYS_MAX };
         let page = self.source.read(&request(shard, list)).await?;
-        let last = page.listed_up_to.unwrap_or(last);
-        if !page.listed.is_empty() {
-            self.compare(shard, KeyRange::Between(first, last), Vec::new(), out).await?;
-        }
-        Ok((page.listed, last))
+        Ok((shard, page.listed, page.listed_up_to.unwrap_or(last)))
     }
 
     /// Adds the edits since the point `parent`. A shard that no longer has that point is compared with the full copy of the chain, and its
@@ -117,22 +118,29 @@ impl<S: Source> Capture<'_, S> {
         let mut request = request(shard, task);
         let mut arrived = Vec::new();
         while request.shard.is_some() {
-            let began = Instant::now();
-            let page = self.source.read(&request).await?;
-            request.page += 1;
-            request.shard = page.next;
-            request.task = None;
+            let page = self.next_page(&mut request).await?;
             arrived.extend(page.arrived.into_iter().map(|(key, _)| key.detached()));
-            let mut bytes = 0;
             for fragment in page.fragments {
-                bytes += fragment.bytes() as u64;
                 out.push(&Record::Edits(fragment)).await?;
-            }
-            if self.mib_per_second > 0 {
-                sleep_until(began + time_to_read(bytes, self.mib_per_second)).await;
             }
         }
         Ok(arrived)
+    }
+
+    /// Changes the request into that for the next page. After the last page, it has no shard.
+    pub async fn next_page(&self, request: &mut ReadRequest) -> anyhow::Result<Page> {
+        // Even a timer that is due would wait for the runtime's next tick.
+        if Instant::now() < self.next_read_at.get() {
+            sleep_until(self.next_read_at.get()).await;
+        }
+        let began = Instant::now();
+        let page = self.source.read(request).await?;
+        request.page += 1;
+        request.shard = page.next;
+        request.task = None;
+        let bytes = page.fragments.iter().map(|fragment| fragment.bytes() as u64).sum();
+        self.next_read_at.set(began + time_to_read(bytes, self.mib_per_second));
+        Ok(page)
     }
 }
 

@@ -185,10 +185,17 @@ impl InMemoryArchive {
             })?;
             let observed = self.observed.borrow();
             let observed = observed.get(&header.point).context("a point was never taken")?;
+            // A cluster of an earlier version lists no spans of collections.
+            let is_same = |one: &KeySummary, other: &KeySummary| {
+                one == other || (one.uid.is_none() && (&one.key, one.state) == (&other.key, other.state))
+            };
             let only_in = |these: &[KeySummary], others: &[KeySummary]| {
                 these
                     .iter()
-                    .find(|it| !others.contains(it) && !observed.in_transit.contains(&it.key))
+                    .find(|it| {
+                        !others.iter().any(|other| is_same(it, other))
+                            && !observed.in_transit.contains(&it.key)
+                    })
                     .map(|it| it.key.clone())
             };
             visit(ArchivedPoint {

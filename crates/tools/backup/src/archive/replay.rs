@@ -190,7 +190,12 @@ impl Edits {
                 writer.add(0, &piece).map(drop)
             })?)
         })?;
-        writer.finish(&BackupSource { moment: self.time, topology, missing_shards: Vec::new() })?;
+        writer.finish(&BackupSource {
+            moment: self.time,
+            topology,
+            missing_shards: Vec::new(),
+            is_one_instant: true,
+        })?;
         Ok(writer.out)
     }
 }

@@ -49,6 +49,10 @@ struct Cluster {
     random: RefCell<SmallRng>,
     is_busy: Cell<bool>,
     is_failing: Cell<bool>,
+    /// Each point is given up after so many reads.
+    reads_per_point: Cell<u64>,
+    reads_of_point: Cell<u64>,
+    sent_bytes: Cell<usize>,
     store: Arc<MemoryStore>,
 }
 
@@ -71,6 +75,9 @@ impl Cluster {
             random: SmallRng::seed_from_u64(1).into(),
             is_busy: Cell::new(true),
             is_failing: Cell::new(false),
+            reads_per_point: Cell::new(u64::MAX),
+            reads_of_point: Cell::new(0),
+            sent_bytes: Cell::new(0),
             store: Arc::default(),
         };
         cluster.apply(&Command::Version(versions::PROTOCOL_VERSION));
@@ -179,6 +186,7 @@ impl Source for Cluster {
                 self.apply(&Command::Delete(vec![key(self.draw(8))]));
             }
         }
+        self.reads_of_point.set(0);
         let id = self.hour() + 1;
         let machine = self.machine.borrow().clone();
         let previous = match self.point(request.previous) {
@@ -194,7 +202,10 @@ impl Source for Cluster {
     }
 
     async fn read(&self, request: &ReadRequest) -> anyhow::Result<Page> {
-        if self.is_failing.get() && self.draw(20) == 0 {
+        self.reads_of_point.update(|reads| reads + 1);
+        if (self.is_failing.get() && self.draw(20) == 0)
+            || self.reads_of_point.get() > self.reads_per_point.get()
+        {
             self.first_kept.set(self.hour() + 1);
             return Err(PointError::PointGone.into());
         }
@@ -216,6 +227,7 @@ impl Source for Cluster {
         readings.extend(begun.map(|delta| (request.reading, delta.with_page_bytes(20_000))));
         let (page, is_last) =
             readings.get_mut(&request.reading).context("an unknown reading")?.next_page(&NoBlobs)?;
+        self.sent_bytes.update(|sent| sent + page.fragments.iter().map(|it| it.edits.len()).sum::<usize>());
         Ok(Page { next: request.shard.filter(|_| !is_last), ..page })
     }
 
@@ -245,6 +257,28 @@ async fn weeks_of_restarts_and_failovers_leave_two_days_of_points_and_a_base_for
     let needed: Vec<Name> = points.iter().flat_map(Header::files).map(|(name, _)| name).collect();
     let index = Index::list(&*cluster.store).unwrap();
     assert!(index.0.keys().all(|name| needed.contains(name) || name.sequence.chain >= old[0].sequence.chain));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_outlasts_every_point_is_read_once_for_a_base() {
+    let cluster = Cluster::new();
+    cluster.is_busy.set(false);
+    cluster.reads_per_point.set(40);
+    (0..400).for_each(|_| cluster.add(0, 10_000));
+    cluster.archive(1, None).await;
+    assert!(cluster.hour() > 5 && !cluster.restore_all(0).is_empty());
+    assert!(cluster.sent_bytes.get() < 4_500_000, "{} bytes", cluster.sent_bytes.get());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delta_that_outlasts_every_point_gives_way_to_a_new_base() {
+    let cluster = Cluster::new();
+    cluster.is_busy.set(false);
+    cluster.archive(0, None).await;
+    cluster.reads_per_point.set(250);
+    (0..120).for_each(|_| cluster.add(0, 100_000));
+    cluster.archive(1, None).await;
+    assert!(!cluster.restore_all(2).is_empty());
 }
 
 #[tokio::test(start_paused = true)]

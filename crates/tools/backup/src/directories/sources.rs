@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use anyhow::Context;
 use anyhow::{anyhow, bail, ensure};
 use bytes::Bytes;
 use rivermark_cluster::{METADATA, SlotRange, SlotRanges, Topology};
 use rivermark_commands::command::Settings;
+use rivermark_commands::point::CommittedPoint;
 use rivermark_commands::{BlobLocation, MachineKind, StateMachine};
 use rivermark_output::say_err;
 use rivermark_raft::LogEnd;
+use rivermark_standby::messages::open_completion;
 use rivermark_stream::backup::Ledger;
 use rivermark_stream::{Machine, STREAMS};
 use rivermark_types::{ShardId, Slot, UnixMillis};
@@ -23,6 +26,10 @@ pub(super) struct Sources {
     pub topology: Topology,
     /// The time of the latest change in any shard.
     pub moment: UnixMillis,
+    /// For a standby, the time up to which its copy is complete.
+    pub source_time: Option<UnixMillis>,
+    /// With the completion of all shards.
+    pub committed: CommittedPoint,
     pub shards: BTreeMap<ShardId, Source>,
     /// The slots of every image that a source had at any point of its log.
     pub images: BTreeMap<ImageId, SlotRanges>,
@@ -59,8 +66,16 @@ impl Sources {
         let mut sources = Self::default();
         match choose(replicas, ShardId::METADATA, METADATA) {
             Ok(chosen) => {
-                let topology =
-                    (*downcast::<rivermark_cluster::Machine>(chosen.replayed.machine).topology()).clone();
+                let metadata = downcast::<rivermark_cluster::Machine>(chosen.replayed.machine);
+                let topology = (*metadata.topology()).clone();
+                sources.committed.point = topology.standby().point;
+                if topology.standby().is_read_only() {
+                    let progress = metadata.copy_progress();
+                    let completion =
+                        open_completion(&progress.completion).context("the standby's metadata is damaged")?;
+                    sources.committed = CommittedPoint { point: progress.point, completion };
+                    sources.source_time = progress.complete_at;
+                }
                 sources.topology =
                     topology.forked_as(replicas.directories[0].data.cluster()).unwrap_or(topology);
             }

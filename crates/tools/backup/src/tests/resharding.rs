@@ -14,7 +14,7 @@ use rivermark_wire::backup as wire;
 
 use super::*;
 use crate::access::ShardAccess;
-use crate::coverage::{Coverage, describe, shards_to_capture};
+use crate::previous_release::coverage::{Coverage, describe, shards_to_capture};
 use crate::service::propose_in_order;
 
 const SOURCE: ShardId = ShardId::new(1);
@@ -199,6 +199,17 @@ impl ShardAccess for Migrating {
         &self,
         _: rivermark_commands::point::ReadRequest,
     ) -> BoxFuture<'_, Result<bytes::Bytes, String>> {
+        unreachable!("loads need no point")
+    }
+
+    fn take_backup_point(
+        &self,
+        _: wire::BackupPointRequest,
+    ) -> BoxFuture<'_, Result<wire::BackupPoint, crate::NoPoint>> {
+        unreachable!("loads need no point")
+    }
+
+    fn claim_point(&self, _: ShardId, _: u64) -> Option<rivermark_shards::BackupShard> {
         unreachable!("loads need no point")
     }
 

@@ -14,6 +14,7 @@ use rivermark_shards::{Counters, RefusalCause, ScriptRefusal};
 use rivermark_wire::peer::NodeStatus;
 
 use super::leaders::PASSED_OVER;
+use super::pins::{PINNED_DISK, PINNED_MEMORY};
 use super::refusals::{self, HINT_PREFIX, RefusalLog};
 
 const LOG_TARGET: &str = "rivermark_server::health::checks::clients";
@@ -164,7 +165,9 @@ pub(crate) fn reported<'a>(responses: impl Iterator<Item = &'a NodeStatus>) -> V
         let of_routers = response.routers.iter().map(|router| (router.node, &router.hints));
         for (node, hints) in [(response.id, &response.hints)].into_iter().chain(of_routers) {
             for hint in hints {
-                let owner = if hint.kind.starts_with(HINT_PREFIX) || hint.kind == PASSED_OVER {
+                let owner = if hint.kind.starts_with(HINT_PREFIX)
+                    || [PASSED_OVER, PINNED_DISK, PINNED_MEMORY].contains(&&*hint.kind)
+                {
                     Some(node)
                 } else {
                     None

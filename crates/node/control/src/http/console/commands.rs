@@ -21,7 +21,7 @@ pub(super) async fn run(node: &Node, spec: &CommandSpec, parsed: Parsed) -> Resu
         }
         Parsed::Node(NodeCommand::Queue(request)) => queue::execute(node, request).await.map(number),
         Parsed::Node(NodeCommand::Standby(request)) => {
-            match standby::execute(&node.cluster, &node.shards, &*node.health, *request).await {
+            match standby::execute(&node.cluster, &node.shards, &*node.health, *request, None).await {
                 Ok(Frame::Map(fields)) => return Ok(numbers(fields)),
                 other => other.map(number),
             }

@@ -176,6 +176,14 @@ pub const SERIES: &[Series] = &[
     ),
     gauge("rivermark_disk_reserve_bytes", "Writes are refused while less than this is left of the limit."),
     gauge(
+        "rivermark_disk_reclaimable_bytes",
+        "Used space that the node frees by itself when it is short of space.",
+    ),
+    gauge(
+        "rivermark_disk_pinned_bytes",
+        "Deleted data that a backup, an archiver, a follower or a transfer still reads. It is freed when space is short.",
+    ),
+    gauge(
         "rivermark_next_snapshot_bytes",
         "Predicted size of the largest snapshot that the node would take now.",
     ),

@@ -10,9 +10,9 @@ use rivermark_commands::{Outcome, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_standby::messages::{StageRequest, StagedChange};
-use rivermark_types::{ShardId, StreamKey};
+use rivermark_types::{ShardId, StreamKey, versions};
 
-use super::failure::Failure;
+use crate::cluster::points::Failure;
 use crate::cluster::shards::Shards;
 
 /// Returns the shards that have staged something.
@@ -30,6 +30,7 @@ pub(super) async fn stage(
         StagedChange::Shrinking(fragments) => {
             stage_fragments(shards, epoch, point, StageMode::Unlimited, fragments).await
         }
+        StagedChange::Resume(from) => restage(shards, epoch, from, point).await,
         StagedChange::Copy(from, to) => {
             let topology = shards.topology();
             let shard = owner(&topology, &to)?;
@@ -38,7 +39,7 @@ pub(super) async fn stage(
             }
             propose(shards, &topology, shard, StandbyCommand::StageCopy { epoch, point, from, to })
                 .await
-                .map(|shard| vec![shard])
+                .map(|_| vec![shard])
         }
     }
 }
@@ -55,10 +56,25 @@ pub(super) async fn stage_fragments(
     for fragment in fragments {
         by_shard.entry(owner(&topology, &fragment.key)?).or_default().push(fragment);
     }
+    let staged = by_shard.keys().copied().collect();
     let stage = |(shard, fragments)| {
         propose(shards, &topology, shard, StandbyCommand::Stage { epoch, point, mode, fragments })
     };
-    try_join_all(by_shard.into_iter().map(stage)).await
+    try_join_all(by_shard.into_iter().map(stage)).await?;
+    Ok(staged)
+}
+
+async fn restage(shards: &Shards, epoch: u64, from: u64, to: u64) -> Result<Vec<ShardId>, Failure> {
+    let topology = shards.topology();
+    if topology.version() < versions::RESUMED_STAGING {
+        return Err(PointError::PointGone.into());
+    }
+    let owners: Vec<ShardId> = topology.slot_owners().map(|shard| shard.id).collect();
+    let restage =
+        |shard: &ShardId| propose(shards, &topology, *shard, StandbyCommand::Restage { epoch, from, to });
+    let outcomes = try_join_all(owners.iter().map(restage)).await?;
+    let staged = owners.into_iter().zip(outcomes).filter(|(_, outcome)| *outcome == Outcome::Integer(1));
+    Ok(staged.map(|(shard, _)| shard).collect())
 }
 
 /// The point must be committed.
@@ -80,9 +96,10 @@ async fn propose(
     topology: &Topology,
     shard: ShardId,
     command: StandbyCommand,
-) -> Result<ShardId, Failure> {
-    let Outcome::Rejected(rejection) = shards.propose_to(topology, shard, &command.into()).await? else {
-        return Ok(shard);
+) -> Result<Outcome, Failure> {
+    let rejection = match shards.propose_to(topology, shard, &command.into()).await? {
+        Outcome::Rejected(rejection) => rejection,
+        outcome => return Ok(outcome),
     };
     Err(match rejection {
         Rejection::OutOfMemory | Rejection::MemoryShort | Rejection::DiskShort => PointError::Full.into(),

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use openraft::errors::{ClientWriteError, RaftError};
 use rivermark_cluster::Command;
 use rivermark_commands::BatchBuilder;
+use rivermark_tiering::Holder;
 use rivermark_types::{LogIndex, NodeId, ShardId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::checkpoint_request::{Propose, Read, Step, Stop, Watch};
@@ -76,7 +77,7 @@ impl Replica {
         if !tokio::time::timeout(APPLY_TIMEOUT, applied).await.unwrap_or(false) {
             return Err(format!("log entry {index} was not applied within {} s", APPLY_TIMEOUT.as_secs()));
         }
-        let _held = self.history.hold_image();
+        let _held = self.history.note_clone(Holder::Comparison);
         self.cell.checkpoints.digest(index).await
     }
 }

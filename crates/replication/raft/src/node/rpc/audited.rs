@@ -55,6 +55,7 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         | Command::CacheScript(_)
         | Command::FindScript(_)
         | Command::Standby(_)
+        | Command::NoteStandby(_)
         | Command::Archive(ArchiveChange::Report { .. })
         | Command::MarkBootstrapped(_)
         | Command::TakeSteps { .. }

@@ -11,7 +11,7 @@ use rivermark_raft_log::RaftLog;
 use rivermark_store::{Snapshot, SnapshotStore, SnapshotWriter};
 use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::{offload, offload_low_priority};
-use rivermark_tiering::{HeldImage, NodeHistory, ReplicaHistory, free_disk_space, is_disk_full};
+use rivermark_tiering::{HeldClone, NodeHistory, ReplicaHistory, free_disk_space, is_disk_full};
 use rivermark_types::{LogIndex, ShardId};
 
 use crate::codec::encode_snapshot_meta;
@@ -28,7 +28,7 @@ pub(crate) struct SnapshotBuilder {
     pub(crate) log: RaftLog,
     pub(crate) history: Arc<ReplicaHistory>,
     /// `None` once the snapshot is being built.
-    pub(crate) fork: Option<(Box<dyn StateMachine>, [HeldImage; 2])>,
+    pub(crate) fork: Option<(Box<dyn StateMachine>, HeldClone)>,
     /// See [`ReplicaHistory::note_snapshot`].
     pub(crate) garbage: u64,
     pub(crate) meta: SnapshotMeta,
@@ -106,7 +106,7 @@ impl SnapshotBuilder {
         loop {
             let claimed = node.claimed_disk_bytes.load(Relaxed);
             let snapshots = self.snapshots.clone();
-            let room = offload(move || snapshots.room()).await?;
+            let room = offload(move || snapshots.room()).await?.snapshot_max();
             if claimed == 0 && bytes > room {
                 return Ok(None);
             }

@@ -4,7 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use rivermark_fs::SpaceBudget;
 use rivermark_store::{Chunks, SnapshotStore, StoreError};
 use rivermark_tasks::offload;
 use rivermark_tiering::Fetcher;
@@ -52,16 +51,17 @@ pub(crate) async fn check_room(
 ) -> Result<(), Status> {
     let room =
         offload(move || snapshots.room()).await.map_err(|error| Status::internal(error.to_string()))?;
-    if bytes <= room {
+    let bytes_max = room.snapshot_max();
+    if bytes <= bytes_max {
         *replica.refused_snapshot.lock() = None;
         return Ok(());
     }
-    let refused = RefusedSnapshot { bytes, missing_bytes: SpaceBudget::needed_for(bytes) - room };
+    let refused = RefusedSnapshot { bytes, missing_bytes: room.missing_for_snapshot(bytes) };
     *replica.refused_snapshot.lock() = Some((refused, Instant::now()));
     free_disk_space(replica.shard, &replica.log).await;
     sleep(REFUSAL_DELAY).await;
     Err(Status::resource_exhausted(format!(
-        "the disk has room for {room} bytes, and the snapshot takes {bytes}"
+        "the disk has room for {bytes_max} bytes, and the snapshot takes {bytes}"
     )))
 }
 

@@ -18,6 +18,8 @@ use crate::progress::{counted, note};
 
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+/// Sending less again is cheaper than a comparison of all keys.
+const RESUMED_BYTES_MIN: u64 = 8 << 20;
 
 /// Ends the follower of a standby that was copied key by key, and cannot hold its first point beside that copy.
 #[derive(Debug, thiserror::Error)]
@@ -133,6 +135,7 @@ impl Standby<'_> {
             self.facts.target.cluster_id.chars().filter(char::is_ascii_hexdigit).take(16).collect();
         Ok(Options {
             reader: u64::from_str_radix(&id, 16).context("the target has no cluster id")?,
+            resumed_bytes_min: RESUMED_BYTES_MIN,
             selection: Selection {
                 patterns: patterns(&job.arguments.patterns),
                 excluded: patterns(&job.arguments.exclude),

@@ -2,18 +2,12 @@
 //! the topology names their new owner only afterwards.
 
 use rivermark_cluster::{Shard, SlotRange, SlotRanges, Topology};
-use rivermark_commands::command::{MessageId, ShardPair};
 use rivermark_stream::Machine;
 use rivermark_types::{SLOT_COUNT, ShardId, Slot, UnixMillis};
 use rivermark_wire::backup as wire;
 
-pub(crate) const STILL_MIGRATING: &str =
-    "slots are migrating between shards: `rivermark cluster status` shows what the migration waits for";
-/// No outbox reaches this number, so a held dead letter is applied after all messages of its shard pair.
-const FIRST_HELD_NUMBER: u64 = 1 << 63;
-
 /// For every slot, the one shard whose image has it.
-pub(crate) struct Coverage(Vec<ShardId>);
+pub(crate) struct Coverage(pub Vec<ShardId>);
 
 impl Coverage {
     /// `None` if a slot is in no image or in several, or if a migration that is later than `topology` has changed an image. That
@@ -36,6 +30,7 @@ impl Coverage {
         owners.into_iter().collect::<Option<_>>().map(Self)
     }
 
+    #[cfg(test)]
     pub fn shard_of(&self, slot: Slot) -> ShardId {
         self.0[usize::from(slot.get())]
     }
@@ -64,12 +59,8 @@ pub(crate) fn describe(machine: &Machine, moment: UnixMillis) -> wire::Image {
         slot_epoch: machine.slot_epoch(),
         has_values: machine.has_values(),
         slots: machine.bounds().slots.iter().map(to_wire).collect(),
+        is_committed_point: false,
     }
-}
-
-/// Dead letters that are held back during a migration have left their groups, so a backup delivers them like outbox messages.
-pub(crate) fn held_dead_letter_id(sender: ShardId, index: usize) -> MessageId {
-    MessageId { shard_pair: ShardPair { from: sender, to: sender }, number: FIRST_HELD_NUMBER + index as u64 }
 }
 
 fn range_from_wire(range: &wire::SlotRange) -> Option<SlotRange> {
