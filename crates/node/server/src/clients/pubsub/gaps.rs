@@ -54,6 +54,20 @@ impl Gaps {
     }
 }
 
+/// The processes that have answered the polls which reached a majority. A gap is recorded only in the memory of a majority.
+#[derive(Debug, Default)]
+pub(super) struct PolledProcesses(BTreeMap<NodeId, u64>);
+
+impl PolledProcesses {
+    /// Takes the processes that have answered such a poll. Returns whether all nodes that recorded a gap may have restarted since the last.
+    pub fn may_have_forgotten(&mut self, answered: BTreeMap<NodeId, u64>, other_nodes: usize) -> bool {
+        let is_first = self.0.is_empty();
+        let continuing = answered.iter().filter(|(node, process)| self.0.get(node) == Some(process)).count();
+        self.0.extend(answered);
+        !is_first && continuing < other_nodes / 2
+    }
+}
+
 pub(super) fn age_us(at: Instant, now: Instant) -> u64 {
     now.saturating_duration_since(at).as_micros() as u64
 }
@@ -66,6 +80,23 @@ pub(super) fn time_of(gap: &Gap, now: Instant) -> Option<Instant> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_restart_of_a_majority_between_two_polls_can_lose_a_gap() {
+        let mut polled = PolledProcesses::default();
+        let mut poll = |answered: &[(u64, u64)]| {
+            polled.may_have_forgotten(
+                answered.iter().map(|(node, process)| (NodeId::new(*node), *process)).collect(),
+                2,
+            )
+        };
+        assert!(!poll(&[(1, 10), (2, 20)]));
+        assert!(!poll(&[(1, 11), (2, 20)]));
+        assert!(!poll(&[(1, 11)]));
+        assert!(poll(&[(1, 12), (2, 21)]));
+        assert!(poll(&[(2, 22)]));
+        assert!(!poll(&[(2, 22)]));
+    }
 
     #[test]
     fn each_gap_is_news_once_and_outdates_earlier_requests() {

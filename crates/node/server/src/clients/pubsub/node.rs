@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use rivermark_mux::{Inbox, Method, Routes};
 use rivermark_protocol::ReplyError;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
-use super::gaps::{Gaps, Report, age_us, time_of};
+use super::gaps::{Gaps, PolledProcesses, Report, age_us, time_of};
 use super::listeners::Listeners;
 use super::local::{Local, add, timeout, wire_position};
 use super::positions::Positions;
@@ -83,20 +83,32 @@ impl NodePart {
 
     /// Polls the other nodes for gaps, as long as anybody here could miss a message.
     pub async fn watch_for_gaps(&self) {
-        let mut failed = 0;
-        loop {
+        let has_listeners = async || {
             tokio::select! {
                 biased;
                 () = self.local.subscribers.any() => {}
                 () = self.listeners.any() => {}
+            }
+        };
+        let mut failed = 0;
+        let mut polled = PolledProcesses::default();
+        loop {
+            if has_listeners().now_or_never().is_none() {
+                polled = PolledProcesses::default();
+                has_listeners().await;
             }
             self.local.cluster.raft.caught_up().await;
             for position in self.sent_positions() {
                 self.take_position(&position, None, 0);
             }
             let (others, needed) = self.others();
-            let reached = self.call_all(&others, &PubSubRequest::default()).await.len();
-            failed = if reached < needed { failed + 1 } else { 0 };
+            let responses = self.call_all(&others, &PubSubRequest::default()).await;
+            failed = if responses.len() < needed { failed + 1 } else { 0 };
+            let processes =
+                responses.iter().filter_map(|(node, response)| Some((*node, response.gap?.process)));
+            if failed == 0 && polled.may_have_forgotten(processes.collect(), others.len()) {
+                self.close_at_gap(Instant::now(), Instant::now());
+            }
             if failed >= FAILED_POLLS_MAX {
                 self.local.close_at_gap(Instant::now());
                 self.listeners.clear();
