@@ -13,7 +13,7 @@ const GROUPS: [&str; 6] = ["core", "storage", "replication", "tools", "node", "d
 /// Which of our crates each crate may use.
 const MAP: &[(&str, &[&str])] = &[
     ("types", &[]),
-    ("fs", &[]),
+    ("fs", &["types"]),
     ("input", &["types"]),
     ("audit", &[]),
     ("dial", &[]),
@@ -27,7 +27,7 @@ const MAP: &[(&str, &[&str])] = &[
     ("request", &["types", "commands", "protocol", "acl", "stream"]),
     ("lua", &["types", "commands", "protocol"]),
     ("script", &["types", "commands", "protocol", "acl", "request", "cluster", "lua", "stream"]),
-    ("wire", &[]),
+    ("wire", &["types"]),
     ("mux", &["types"]),
     ("raft-log", &["types", "fs"]),
     ("store", &["types", "fs"]),

@@ -214,7 +214,8 @@ impl NodeHistory {
         Arc::new(move |shard, index| {
             let replica = node.replica(shard)?;
             // The pin comes first: a later snapshot may be collected at any time.
-            let held = node.clones.register(Holder::Transfer, &replica, None, Some(replica.files.pin()));
+            let files = (Arc::clone(&replica.files), replica.files.pin());
+            let held = node.clones.register(Holder::Transfer, replica.shard, None, Some(files));
             let pinned = (held, replica.files.usage().1);
             (replica.snapshot().index <= index).then_some(pinned)
         })

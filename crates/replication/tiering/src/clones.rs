@@ -2,7 +2,7 @@
 //!
 //! A clone *pins* what clients have deleted or overwritten since it was taken: in memory, and as history files. A node that needs this
 //! revokes the clone, and its holder goes on from a later one. A clone that pins nothing is never revoked, so a node that stays full can
-//! still be copied. The log waits for the two holders that cannot be revoked, see [`ReplicaHistory::admit`].
+//! still be copied. The log waits for the two holders that cannot be revoked, see `ReplicaHistory::admit`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ use rivermark_types::ShardId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::replica::ReplicaHistory;
+use crate::machine_cell::MachineCell;
 
 /// A follower replaces its points sooner than this, and would have to compare all keys after a revocation.
 const PINS_DISK_AFTER: Duration = Duration::from_secs(2);
@@ -62,13 +62,18 @@ pub enum Need {
     Erasure,
 }
 
+/// Shows what the holder's own clone pins.
+pub(crate) struct ClonedMachine {
+    pub original: Weak<MachineCell>,
+    pub clone: Box<dyn StateMachine>,
+}
+
 struct Entry {
     holder: Holder,
-    history: Weak<ReplicaHistory>,
     shard: ShardId,
     taken_at: Instant,
-    /// Shows what the holder's own clone pins. `None` unless it can be revoked for memory.
-    machine: Option<Box<dyn StateMachine>>,
+    /// `None` unless it can be revoked for memory.
+    machine: Option<ClonedMachine>,
     files: Option<(Arc<ShardHistory>, Pin)>,
     revocation: watch::Sender<Option<Need>>,
 }
@@ -86,9 +91,9 @@ impl Entry {
 
     /// An upper bound.
     fn pinned_memory_bytes(&self) -> u64 {
-        let Some(clone) = &self.machine else { return 0 };
-        let Some(history) = self.history.upgrade() else { return u64::MAX };
-        history.cell.read(|machine| machine.bytes_kept_by(&**clone))
+        let Some(ClonedMachine { original, clone }) = &self.machine else { return 0 };
+        let Some(original) = original.upgrade() else { return u64::MAX };
+        original.read(|machine| machine.bytes_kept_by(&**clone))
     }
 
     fn pinned_disk_bytes(&self) -> u64 {
@@ -141,20 +146,12 @@ impl Clones {
     pub(crate) fn register(
         &self,
         holder: Holder,
-        history: &Arc<ReplicaHistory>,
-        machine: Option<Box<dyn StateMachine>>,
-        pin: Option<Pin>,
+        shard: ShardId,
+        machine: Option<ClonedMachine>,
+        files: Option<(Arc<ShardHistory>, Pin)>,
     ) -> HeldClone {
         let (sender, revocation) = watch::channel(None);
-        let entry = Entry {
-            holder,
-            history: Arc::downgrade(history),
-            shard: history.shard,
-            taken_at: Instant::now(),
-            machine,
-            files: pin.map(|pin| (Arc::clone(&history.files), pin)),
-            revocation: sender,
-        };
+        let entry = Entry { holder, shard, taken_at: Instant::now(), machine, files, revocation: sender };
         let mut id = 0;
         self.0.send_modify(|state| {
             id = state.next_id;
@@ -275,7 +272,7 @@ impl Drop for HeldClone {
         self.clones.0.send_modify(|state| removed = state.entries.remove(&self.id));
         // What only the clone keeps alive may take long to free.
         if let Some(machine) = removed.and_then(Arc::into_inner).and_then(|entry| entry.machine) {
-            drop_in_background(machine);
+            drop_in_background(machine.clone);
         }
     }
 }

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use crate::budget::NodeHistory;
-use crate::clones::{HeldClone, Holder};
+use crate::clones::{ClonedMachine, HeldClone, Holder};
 use crate::collection::Erasures;
 use crate::machine_cell::MachineCell;
 use crate::move_throttle::MoveThrottle;
@@ -307,8 +307,8 @@ impl ReplicaHistory {
 
     /// Registers a clone that cannot be revoked. It must be released without the help of later log entries, because those may wait
     /// for it.
-    pub fn note_clone(self: &Arc<Self>, holder: Holder) -> HeldClone {
-        self.context.node.clones.register(holder, self, None, None)
+    pub fn note_clone(&self, holder: Holder) -> HeldClone {
+        self.context.node.clones.register(holder, self.shard, None, None)
     }
 
     /// Like [`Self::pinned`], for a holder that keeps a clone of the machine until it is revoked.
@@ -318,7 +318,9 @@ impl ReplicaHistory {
         clone: impl FnOnce(&(dyn StateMachine + 'static)) -> T,
     ) -> (T, PinnedBlobs, HeldClone) {
         let ((clone, fork), blobs) = self.pinned(|machine| (clone(machine), machine.fork()));
-        let held = self.context.node.clones.register(holder, self, Some(fork), Some(blobs.pin.clone()));
+        let machine = ClonedMachine { original: Arc::downgrade(&self.cell), clone: fork };
+        let files = (Arc::clone(&self.files), blobs.pin.clone());
+        let held = self.context.node.clones.register(holder, self.shard, Some(machine), Some(files));
         (clone, blobs, held)
     }
 

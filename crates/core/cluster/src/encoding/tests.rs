@@ -323,7 +323,7 @@ fn every_command_and_setting_belongs_to_a_version() {
         let unknown = DecodeError::Unknown { what: "command", number: *tag };
         Command::decode(&[1, *tag as u8, 0]) != Err(unknown)
     };
-    let versions: [&[u64]; 8] = [
+    let versions: [&[u64]; 9] = [
         &[1, 2, 3, 4, 5, 6, 8, 9, 10, 11],
         &[12, 13, 14, 15, 16],
         &[17, 18],
@@ -332,6 +332,7 @@ fn every_command_and_setting_belongs_to_a_version() {
         &[28, 29, 30],
         &[31, 32, 33, 34, 35, 36, 37, 38],
         &[39],
+        &[40],
     ];
     assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
     assert_eq!(Setting::ALL.map(|setting| setting.version(1)), [1, 1, 1, 1, 1, 3, 9, 11]);

@@ -207,7 +207,7 @@ fn a_standby_shows_the_committed_point_with_its_completion_and_no_later_one() {
         },
     );
     let [visible, staged, completed] =
-        <[Machine; 3]>::try_from(Vec::from_iter(states)).ok().expect("three states");
+        <[Machine; 3]>::try_from(Vec::from_iter(states)).expect("three states");
     let mut copy = standby(versions::PROTOCOL_VERSION);
     catch_up(&mut copy, &visible);
     stage(&mut copy, 2, StageMode::Hidden, compare(list(&visible), &staged, u64::MAX).0);
