@@ -1,5 +1,6 @@
 //! The feature `archiver`. The real archiver runs for the whole run, and is killed now and then while faults are injected. Every point
-//! that it has stored is then restored, and must be the cluster at that instant.
+//! that it has stored is then restored, and must be the cluster at that instant. At last a file is damaged, which the status must
+//! report.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -11,9 +12,9 @@ use rivermark_backup::{ArchivedPoint, ArchiverSettings, InMemoryArchive};
 use rivermark_cluster::Command;
 use rivermark_cluster::archive::ArchiveChange;
 use rivermark_commands::NoBlobs;
-use rivermark_inspect::status::ClusterStatus;
+use rivermark_inspect::status::{ClusterStatus, LostPoints};
 use rivermark_stream::{Machine, invariants};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::calls::{RETRY_PAUSE, run_until, wait_until};
 use crate::features::Feature;
@@ -28,6 +29,8 @@ use crate::world::note;
 const STATUS_INTERVAL: Duration = Duration::from_millis(400);
 /// How long the archiver goes on after its first point in the repaired cluster.
 const LAST_POINTS_FOR: Duration = Duration::from_secs(1);
+/// How long the status may call an archive healthy whose latest point cannot be restored.
+const UNNOTICED_MAX: Duration = Duration::from_secs(60);
 const RESTORED_PREFIX: &str = "archived:";
 
 /// What the run wants of the archiver.
@@ -48,6 +51,7 @@ struct Archiver<'a> {
     archive: InMemoryArchive,
     /// The times up to which the status has called the archive complete.
     reported: RefCell<BTreeSet<u64>>,
+    first_loss: Cell<Option<LostPoints>>,
 }
 
 /// Runs an archiver until it has finished, and checks the archive.
@@ -66,6 +70,7 @@ pub async fn run(
         order,
         archive: InMemoryArchive::default(),
         reported: RefCell::default(),
+        first_loss: Cell::new(None),
     };
     tokio::select! {
         biased;
@@ -73,8 +78,17 @@ pub async fn run(
         never = archiver.watch_status() => match never {},
         () = archiver.wait_for_last_points() => {}
     }
+    if let Some(lost) = archiver.first_loss.get() {
+        bail!("the status has reported a loss in an archive that nobody has touched: {lost:?}");
+    }
     let latest = archiver.check_points()?;
     archiver.restore_latest(&latest).await?;
+    let is_killed: bool = rand::random();
+    tokio::select! {
+        biased;
+        never = archiver.supervise(|| is_killed && !archiver.is_loss_known()) => match never {},
+        result = archiver.damage_and_recover() => result?,
+    }
     let operator = operator(restorer.cluster_id, restorer.nodes);
     while operator.propose(&Command::Archive(ArchiveChange::Forget)).await.is_err() {
         sleep(RETRY_PAUSE).await;
@@ -118,13 +132,54 @@ impl Archiver<'_> {
 
     async fn watch_status(&self) -> Infallible {
         loop {
+            let status = self.next_status().await;
+            self.reported.borrow_mut().extend(status.archive.and_then(|archive| archive.complete_at_ms));
+        }
+    }
+
+    async fn next_status(&self) -> ClusterStatus {
+        loop {
+            sleep(STATUS_INTERVAL).await;
             let node = rand::random_range(1..=self.restorer.nodes);
             if let Ok(Ok(status)) =
                 timeout(STATUS_INTERVAL * 3, get_json::<ClusterStatus>(node, "/v1/status")).await
+                && let Some(archive) = &status.archive
             {
-                self.reported.borrow_mut().extend(status.archive.and_then(|archive| archive.complete_at_ms));
+                self.first_loss.set(self.first_loss.get().or(archive.lost));
+                return status;
             }
-            sleep(STATUS_INTERVAL).await;
+        }
+    }
+
+    fn is_loss_known(&self) -> bool {
+        self.first_loss.get().is_some()
+    }
+
+    /// Damages the latest point, and acknowledges the loss as an operator would. Returns once the archive is healthy again.
+    async fn damage_and_recover(&self) -> Result<()> {
+        let earlier = self.archive.point_count();
+        wait_until(|| self.archive.point_count() > earlier).await;
+        let name = self.archive.damage();
+        note(format!("{name} is damaged"));
+        let damaged_at = Instant::now();
+        let operator = operator(self.restorer.cluster_id, self.restorer.nodes);
+        loop {
+            let status = self.next_status().await;
+            let has = |kind: &str| status.findings.iter().any(|finding| finding.kind.starts_with(kind));
+            if has("archive-shrunk") {
+                let _ = operator.propose(&Command::Archive(ArchiveChange::AcknowledgeLoss)).await;
+            } else if !has("archive-") {
+                match self.archive.check_latest() {
+                    Ok(()) => return Ok(()),
+                    Err(error) if self.is_loss_known() || damaged_at.elapsed() > UNNOTICED_MAX => {
+                        bail!(
+                            "the status calls the archive healthy {:?} after the damage to {name}, but {error:#}",
+                            damaged_at.elapsed()
+                        )
+                    }
+                    Err(_) => {}
+                }
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Runs the command `rivermark restore`, and with the feature `restores` does so beside the clients while faults are injected.
 
 pub mod job_queue;
+mod join;
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -79,12 +80,28 @@ impl Restorer {
         self.run(&[&[&*file.path], options, &matching(patterns)].concat()).await
     }
 
-    /// Restores one backup after another under a new prefix, until the faults are over. Many runs are killed and repeated. Each copy
-    /// must then equal the backup, unless `may_lose_writes` held when its restore began.
+    /// Restores and joins until the faults are over.
     ///
     /// # Errors
     /// A copy differs, or a restore does not finish in the repaired cluster.
     pub async fn run_beside_clients(
+        self,
+        backups: &Backups,
+        may_lose_writes: impl Fn() -> bool,
+        is_over: impl Fn() -> bool,
+    ) -> Result<()> {
+        let restoring = Box::pin(self.restore_backups(backups, &may_lose_writes, &is_over));
+        tokio::try_join!(biased; restoring, Box::pin(self.join_beside_workers(&may_lose_writes, &is_over)))?;
+        // A request of a killed command can arrive after the next one has finished, and a recovery can undo the end of a restore.
+        while self.run(&["--abandon"]).await.is_err() {
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Restores one backup after another under a new prefix. Many runs are killed and repeated. Each copy must then equal the backup,
+    /// unless `may_lose_writes` held when its restore began.
+    async fn restore_backups(
         self,
         backups: &Backups,
         may_lose_writes: impl Fn() -> bool,
@@ -113,10 +130,6 @@ impl Restorer {
                 self.compare(&contents, &names, &prefix).await?;
             }
             self.delete(&names, &prefix).await;
-        }
-        // A request of a killed command can arrive after the next one has finished, and a recovery can undo the end of a restore.
-        while self.run(&["--abandon"]).await.is_err() {
-            sleep(RETRY_PAUSE).await;
         }
         Ok(())
     }

@@ -505,6 +505,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'rivermark_cluster_findings{cluster="east", kind="archive-shrunk"}', values: 0x4 1x5 0x5 }
+    alert_rule_test:
+      - { alertname: RivermarkArchiveShrunk, eval_time: 4m, exp_alerts: [] }
+      - alertname: RivermarkArchiveShrunk
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: east }
+            exp_annotations:
+              summary: "The archive has lost points (cluster east)"
+              description: "`rivermark cluster status` shows which times are affected."
+
+  - interval: 1m
+    input_series:
       - { series: 'rivermark_cluster_findings{instance="a", kind="unserved-maxclients"}', values: _ 1x7 }
       - { series: 'rivermark_cluster_findings{instance="a", kind="drained"}', values: 1x8 }
       - { series: 'rivermark_cluster_hints{instance="a", kind="passwords-differ"}', values: 1x12 }

@@ -92,6 +92,13 @@ groups:
           summary: "The archive has no recent point{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark cluster status` shows the age and the cause."
 
+      - alert: RivermarkArchiveShrunk
+        expr: max by (cluster) (rivermark_cluster_findings{kind="archive-shrunk"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive has lost points{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "`rivermark cluster status` shows which times are affected."
+
       - alert: RivermarkStandbyBehind
         expr: max by (cluster) (rivermark_cluster_findings{kind="standby-behind"}) > 0
         for: 1m

@@ -1,6 +1,7 @@
 //! `rivermark backup` and `rivermark restore` with real clusters.
 
 mod archive;
+mod archive_health;
 pub(crate) mod archiver;
 mod benchmark;
 mod bucket;
@@ -9,6 +10,7 @@ pub(crate) mod consistency;
 mod contents;
 mod existing;
 mod faults;
+mod join;
 mod merge;
 mod migration;
 pub(crate) mod operator;

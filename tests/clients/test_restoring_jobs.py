@@ -1,4 +1,4 @@
-"""The commands of docs/archive.md bring back the jobs of BullMQ after a flush, although producers have gone on."""
+"""The commands of docs/archive.md bring back the jobs of queues after a flush, although producers have gone on."""
 
 import os
 import subprocess
@@ -45,3 +45,44 @@ def test_no_new_job_overwrites_a_restored_one(tmp_path: Path) -> None:
             stack.callback(worker.terminate)
         wait_until(lambda: len(ran.read_text().splitlines()) >= 20)
     assert sorted(ran.read_text().splitlines()) == sorted(f"bullmq {number}" for number in range(20))
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.usefixtures("redis_cli")
+def test_a_join_runs_each_job_of_celery_and_rq_once(tmp_path: Path) -> None:
+    _, join = blocks("docs/archive.md#Undoing a mistake", "sh")[0]
+    join = join.replace("s3://backups/prod", "archive").strip()
+    ran = tmp_path / "ran"
+    ran.touch()
+    with ExitStack() as stack:
+        terminal = stack.enter_context(closing(Terminal(tmp_path)))
+        terminal.start_cluster("rivermark dev --shards 1")
+        url = terminal.localize("redis://127.0.0.1:6379/0")
+
+        def add(library: str, first: int, end: int, delay: int = 0) -> None:
+            subprocess.run([sys.executable, PROGRAM, library, url, str(first), str(end), str(delay)], check=True)
+
+        add("celery", 0, 20)
+        add("rq", 0, 15)
+        add("rq", 15, 20, delay=1)
+        _, output = terminal.start("exec rivermark backup --follow archive --every 200ms")
+        wait_until(lambda: "the archive is complete" in output.read_text())
+        terminal.run("redis-cli FLUSHALL")
+        add("celery", 20, 22)
+        add("rq", 20, 21)
+        add("rq", 21, 22, delay=1)
+        assert "celery: up to 20 members" in terminal.run(join.removesuffix(" --join"))
+        terminal.run(join)
+        for library in ["celery", "rq"]:
+            environment = os.environ | {"RAN": str(ran), "PYTHONPATH": str(PROGRAM.parent)}
+            worker = subprocess.Popen([sys.executable, PROGRAM, library, url], env=environment)
+            stack.callback(worker.wait, 60)
+            stack.callback(worker.terminate)
+        terminal.run(join)
+        wait_until(lambda: len(ran.read_text().splitlines()) >= 44)
+        assert "joined" not in terminal.run(join)
+        assert terminal.run("redis-cli --raw EXISTS celery rq:queue:default rq:scheduled:default").strip() == "0"
+    lines = ran.read_text().splitlines()
+    assert [line for line in lines if "celery" in line] == [f"celery {number}" for number in range(22)]
+    assert [line for line in lines if "rq" in line][:15] == [f"rq {number}" for number in range(15)]
+    assert sorted(line for line in lines if "rq" in line) == sorted(f"rq {number}" for number in range(22))

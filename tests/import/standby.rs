@@ -1,5 +1,6 @@
 //! A Rivermark cluster as the source, and `--standby`. The drill of the manual is in tests/clients/test_standby.py.
 
+mod operation;
 mod points;
 mod resync;
 

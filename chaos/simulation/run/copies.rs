@@ -18,7 +18,7 @@ use crate::limits::{self, Limit};
 use crate::trials::hash_tags;
 
 /// How long the last points and a promotion may take.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Checks that limits lift and that erasures finish.
 ///

@@ -44,6 +44,27 @@ fn failing_back_saves_a_dead_letter_that_waits_behind_a_value() {
 }
 
 #[test]
+fn failing_back_saves_the_jobs_that_only_the_old_site_has_in_lists_and_sorted_sets() {
+    let (mut east, mut west, clusters) = two_clusters();
+    east.run("RPUSH queue ran waiting; ZADD schedule 1 moved");
+    drop(follow(&east, &west, ""));
+    tool(&clusters[1], "promote");
+    east.run("RPUSH queue waiting unseen; ZADD schedule 2.5 unseen; SADD set member");
+    west.run("LPOP queue; RPUSH queue new; ZADD schedule 9 moved");
+
+    let file = clusters[0].data().with_extension("saved").display().to_string();
+    import(&west, &east, &format!("--standby --resync --save {file}")).exits_with(
+        0,
+        &["Saved 4 members", "have run there since", "3 members\n", "differed at the target: 3"],
+    );
+    let saved = std::fs::read_to_string(format!("{file}.members")).expect("the file exists");
+    west.run_all(saved.lines().map(str::to_owned));
+    let queue = Vec::from_iter(west.send("LRANGE queue 0 -1").items().iter().filter_map(|item| item.text()));
+    assert_eq!(queue, ["waiting", "new", "ran", "waiting", "unseen"]);
+    assert_eq!([west.text("ZSCORE schedule moved"), west.text("ZSCORE schedule unseen")], ["9", "2.5"]);
+}
+
+#[test]
 fn failing_back_saves_the_groups_and_policies_that_only_the_old_site_has() {
     let (mut east, mut west, clusters) = two_clusters();
     east.fill("jobs", 1..=5);

@@ -123,7 +123,7 @@ pub enum Command {
     RemoveLibrary(String),
     /// Needs `versions::STANDBY`.
     Standby(StandbyChange),
-    /// Changes no topology. Needs `versions::POINTS`.
+    /// Needs [`ArchiveChange::version`].
     Archive(ArchiveChange),
     /// Needs `versions::KNOWN_STANDBYS`.
     NoteStandby(KnownStandby),
@@ -166,7 +166,7 @@ impl Command {
             | Self::AddLibraries(_)
             | Self::RemoveLibrary(_) => versions::SCRIPTS,
             Self::Standby(change) => change.version(),
-            Self::Archive(_) => versions::POINTS,
+            Self::Archive(change) => change.version(),
             Self::NoteStandby(_) => versions::KNOWN_STANDBYS,
             Self::RequestGoal(_) => versions::GUARDED_GOALS,
             Self::ResetTime(_) => versions::TIME_RESET,

@@ -13,7 +13,9 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::{FunctionInfo, Script, ScriptFlags};
 use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis};
 
-use crate::archive::{ArchiveChange, ArchiveProgress};
+use crate::archive::{
+    ArchiveChange, ArchiveProgress, ArchiveState, Chain, ChainState, Inventory, LostPoints,
+};
 use crate::codec::{
     Content, DecodeError, Decoded, Fields, Input, UnknownFields, Variants, converted, encode, members,
     message, numbered, one, optional, repeated, unless_default, variants, write_field,
@@ -343,6 +345,7 @@ message! {
     28 => script_flushes: unless_default,
     29 => standby: unless_default,
     30 => known_standbys: repeated,
+    31 => expects_archive: unless_default,
         0 => owners: derived,
     } then complete_topology
 }
@@ -497,9 +500,22 @@ variants! { "standby change", StandbyChange:
 
 message! { "archive", ArchiveProgress {
     1 => archiver: one, 2 => is_stopped: one, 3 => location: one, 4 => interval_ms: one, 5 => reported_at: one,
-    6 => complete_at: optional, 7 => lag_ms: one, 8 => problem: one, 9 => warning: one
+    6 => complete_at: optional, 7 => lag_ms: one, 8 => problem: one, 9 => warning: one, 10 => state: unless_default
 } }
-variants! { "archive change", ArchiveChange: 1 => Report { 1 => progress: one, 2 => replaces: optional }, 2 => Forget {}, }
+message! { "archive state", ArchiveState {
+    1 => inventory: optional, 2 => unchecked_ms: one, 3 => lost: optional, 4 => aged_out: optional, 5 => start_problem: one
+} }
+message! { "inventory", Inventory { 1 => chains: repeated, 2 => has_retention: one } }
+message! { "chain", Chain { 1 => number: one, 2 => began_at: one, 3 => points: one, 4 => bytes: one, 5 => state: one } }
+numbered! { "chain state", ChainState { 0 => Open, 1 => Closed, 2 => Expiring, 3 => Cold } }
+message! { "lost points", LostPoints { 1 => noticed_at: one, 2 => since: one, 3 => is_total: one } }
+variants! { "archive change", ArchiveChange:
+    1 => Report { 1 => progress: one, 2 => replaces: optional },
+    2 => Forget {},
+    3 => FailStart { 1 => location: one, 2 => problem: one, 3 => now: one },
+    4 => AcknowledgeLoss {},
+    5 => Expect { 1 => is_expected: one },
+}
 
 impl Content for ScriptCache {
     fn write(&self, out: &mut Vec<u8>) {

@@ -164,7 +164,12 @@ impl Machine {
             Command::FindScript(_) | Command::NoteStandby(_) => Ok(Change::None),
             Command::Archive(change) => {
                 self.archive = change.apply(self.archive.as_ref())?;
-                Ok(Change::None)
+                let is_changed = self.topology.version >= versions::ARCHIVE_INVENTORY
+                    && change.expectation().is_some_and(|expects| expects != self.topology.expects_archive);
+                if is_changed {
+                    self.change().expects_archive = !self.topology.expects_archive;
+                }
+                Ok(Change::made_if(is_changed))
             }
             Command::FlushScripts => Ok(self.flush_scripts()),
             Command::AddLibraries(change) => {

@@ -196,6 +196,7 @@ pub struct Topology {
     pub(crate) script_flushes: u64,
     pub(crate) standby: Standby,
     pub(crate) known_standbys: Vec<KnownStandby>,
+    pub(crate) expects_archive: bool,
 }
 
 impl Default for Topology {
@@ -232,6 +233,7 @@ impl Default for Topology {
             script_flushes: 0,
             standby: Standby::default(),
             known_standbys: Vec::new(),
+            expects_archive: false,
         }
     }
 }
@@ -589,6 +591,11 @@ impl Topology {
     /// The standbys that have copied this cluster, the latest first.
     pub fn known_standbys(&self) -> &[KnownStandby] {
         &self.known_standbys
+    }
+
+    /// Whether the cluster is archived, or has its data from one that was.
+    pub fn expects_archive(&self) -> bool {
+        self.expects_archive
     }
 
     /// What a shard needs to know to apply policies.

@@ -46,7 +46,10 @@ pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore};
 pub use load::{Load, StreamCounters, StreamTotals};
 pub use lock::{Extension, Lock, LockAction};
-pub use merge::{Cursors, Merge, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup};
+pub use merge::{
+    CollectionMerge, Cursors, Join, Joined, Merge, MergeMode, MergeRefusal, MergeResult, Merged,
+    RestoredGroup,
+};
 pub use migration::{MigrationCommand, Route, SlotMap};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
 pub use multi_key::{MultiKeyWrite, Pop};

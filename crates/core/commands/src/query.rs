@@ -14,7 +14,7 @@ use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, Stamp, S
 
 use crate::codec::wire_enum;
 use crate::command::{FirstEntry, MemoryCheck, MessageId, QueueTable};
-use crate::value::Combination;
+use crate::value::{Combination, End};
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
 pub use keyspace::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
@@ -144,6 +144,14 @@ pub enum Query {
     /// Waits until the leader has sent the messages with these numbers, or without numbers all that it has applied. The host answers it,
     /// with the receivers of each.
     Published(Vec<u64>),
+    /// For a join: the encoded end at which workers take the items of a list, if this replica can tell.
+    ListEnd(StreamKey),
+    /// For a join: the encoded hashes of some items of a list, from one end on. There are none after the last item.
+    ListHashes {
+        key: StreamKey,
+        from: End,
+        skipped: u64,
+    },
 }
 
 wire_enum! {
@@ -199,5 +207,7 @@ wire_enum! {
         80 => Point(query),
         78 => IsBusy,
         79 => Published(numbers),
+        81 => ListEnd(key),
+        82 => ListHashes { key, from, skipped },
     }
 }

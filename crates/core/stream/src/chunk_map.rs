@@ -268,6 +268,14 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
         slice.finish()
     }
 
+    /// The items of this map and then those of another, whose keys must not be less. It shares their runs.
+    pub fn followed_by(&self, other: &Self) -> Self {
+        let mut both = Builder::default();
+        both.copy(self, 0..self.len);
+        both.copy(other, 0..other.len);
+        both.finish()
+    }
+
     /// Also returns the position within the run.
     fn run_at(&self, mut position: usize) -> Option<(&Arc<Node<K, V>>, usize)> {
         let mut node = self.root.as_ref().filter(|_| position < self.len)?;

@@ -7,7 +7,9 @@
 mod changes;
 mod copying;
 mod identities;
+mod list_ends;
 pub(crate) mod list_flows;
+pub(crate) mod merged;
 pub(crate) mod object;
 mod prepared;
 mod removed;
@@ -28,7 +30,9 @@ use rivermark_types::{BlobId, DatabaseIndex, KeyPosition, Slot, StreamKey, UnixM
 
 use self::changes::RecentChanges;
 pub(crate) use self::identities::identity_of;
+use self::list_ends::ListEnds;
 use self::list_flows::ListFlows;
+use self::merged::MergedCollections;
 use self::object::{Object, ObjectRef, in_key_order};
 use self::prepared::PreparedValue;
 pub(crate) use self::removed::RemovedKeys;
@@ -82,6 +86,8 @@ pub(crate) struct Keyspace {
     pub is_scratch: bool,
     pub recent: RecentChanges,
     pub list_flows: ListFlows,
+    pub list_ends: ListEnds,
+    pub merged: MergedCollections,
     pub losses: Losses,
     pub terms: TermTimes,
     pub prepared: PreparedValue,
@@ -593,6 +599,8 @@ impl Keyspace {
         let empty = Self {
             removed_keys,
             recent: self.recent.clone(),
+            list_ends: self.list_ends.clone(),
+            merged: self.merged.clone(),
             losses: self.losses.clone(),
             terms: self.terms.clone(),
             totals: Totals { version, garbage: garbage + usage.cold_bytes, ..Totals::default() },
@@ -627,6 +635,7 @@ impl Keyspace {
         let timers = self.totals.timers.extract(predicate);
         let mut extracted = Self {
             removed_keys: self.removed_keys.as_mut().map(|removed| removed.extract(&leaves)),
+            merged: self.merged.extract(&leaves),
             streams: self.streams.extract(predicate),
             values: self.values.extract(&leaves),
             deadlines: self.deadlines.extract(|(_, key)| predicate(key)),
@@ -661,6 +670,7 @@ impl Keyspace {
         if let Some(removed) = &other.removed_keys {
             self.removed_keys.get_or_insert_default().merge(removed);
         }
+        self.merged.merge(&other.merged, self.len() > 0);
         self.recent.record_all();
         self.values.merge(&other.values);
         self.streams.merge(&other.streams);

@@ -8,6 +8,7 @@ pub(crate) mod combination;
 pub(crate) mod edit;
 pub(crate) mod float;
 mod hash;
+pub(crate) mod join;
 mod list;
 pub(crate) mod member;
 mod packed;

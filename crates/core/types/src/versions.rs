@@ -115,3 +115,7 @@ pub const MEMBER_SPANS: u32 = 12;
 pub const RESUMED_STAGING: u32 = 12;
 /// The metadata records the standbys that have copied the cluster.
 pub const KNOWN_STANDBYS: u32 = 12;
+/// A shard records which collections a restore has put back, and a merge can join any collection with the live one.
+pub const JOINED_COLLECTIONS: u32 = 12;
+/// The metadata has the inventory of the archive, the points that it has lost, and whether the cluster should have one.
+pub const ARCHIVE_INVENTORY: u32 = 12;

@@ -129,7 +129,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 83] = [
+const MUTANTS: [(&str, &str, &str); 85] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -195,6 +195,8 @@ const MUTANTS: [(&str, &str, &str); 83] = [
     ("show-before-commit", "880", "standby"),
     ("archive-comparison-as-changes", "890", "archiver"),
     ("restore-without-completion", "890", "archiver"),
+    ("ignore-archive-sizes", "890", "archiver"),
+    ("join-again", "1", "restores+backups"),
     ("revoke-no-clone", "8", "archiver+tight-disk"),
     ("back-up-visible-keys", "880", "standby"),
     ("resume-without-staged", "880", "standby"),

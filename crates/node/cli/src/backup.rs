@@ -9,7 +9,7 @@ use crate::operate::rpc::operator;
 /// # Errors
 /// No backup was written, or the one to verify is not intact.
 pub async fn backup(arguments: &BackupArguments) -> anyhow::Result<()> {
-    rivermark_backup::backup(arguments, connecting(&arguments.cluster)).await
+    rivermark_backup::backup(arguments, &|| connecting(&arguments.cluster)).await
 }
 
 /// # Errors

@@ -14,7 +14,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use hyper::StatusCode;
 use rivermark_dial::http::send;
-use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles, pem, text_file};
+use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles, pem};
 use rivermark_inspect::{ErrorBody, GroupColumn, ListRequest};
 use rivermark_output::{printable, say_err};
 use rustls::pki_types::ServerName;
@@ -320,17 +320,9 @@ fn given_password(arguments: &ConnectionArguments) -> anyhow::Result<Option<Vec<
             .map(String::into_bytes)
             .or(variable.map(OsStringExt::into_vec)));
     };
-    Ok(Some(read_password_file("--password-file", file)?.into()))
-}
-
-/// The error does not name a missing file, because that name may be the password itself.
-pub fn read_password_file(flag: &str, file: &Path) -> anyhow::Result<String> {
-    if file.try_exists().is_ok_and(|exists| !exists) {
-        anyhow::bail!(
-            "the file given with {flag} does not exist. Give the name of a file whose first line is the password"
-        );
-    }
-    text_file::read_first_line(file).with_context(|| format!("cannot read {flag} {}", file.display()))
+    Ok(Some(
+        rivermark_input::password::read_file("--password-file", file).map_err(anyhow::Error::msg)?.into(),
+    ))
 }
 
 fn read_pem<T>(file: &Path, parse: fn(&[u8]) -> std::io::Result<T>) -> anyhow::Result<T> {

@@ -81,7 +81,7 @@ fn print_other_copies(erased: &Erased) {
              with a new directory or prefix, and delete the old one once the new archive is complete."
         );
     }
-    say!("Earlier backups keep the entries too, until you delete them.");
+    say!("Earlier backups keep the entries too, until you delete them. So may a backup that is running now.");
 }
 
 fn list(heading: &str, lines: impl ExactSizeIterator<Item = String>) {

@@ -9,7 +9,6 @@ use rivermark_inspect::{Preview, Text, UserRow};
 use rivermark_output::{say, say_err};
 
 use crate::change::{Consent, send};
-use crate::client::read_password_file;
 use crate::client::{Client, Failure, ReadEndpoint};
 use crate::inspect::{Verdict, table, text, with_client};
 use crate::policy::Access;
@@ -103,7 +102,9 @@ async fn set(client: &Client, arguments: &SetArguments) -> anyhow::Result<Verdic
 
 fn new_password(arguments: &SetArguments) -> anyhow::Result<Option<String>> {
     if let Some(file) = &arguments.new_password_file {
-        return read_password_file("--new-password-file", file).map(Some);
+        return rivermark_input::password::read_file("--new-password-file", file)
+            .map(Some)
+            .map_err(anyhow::Error::msg);
     }
     if !arguments.ask_password {
         return Ok(None);

@@ -149,6 +149,10 @@ pub enum Mutant {
     ShowBeforeCommit,
     /// An archiver stores the result of a comparison as if it were the changes since its last point.
     ArchiveComparisonAsChanges,
+    /// An archiver looks only at the names in a listing.
+    IgnoreArchiveSizes,
+    /// A restore joins a collection again that it has put back before.
+    JoinAgain,
     /// A restore from an archive leaves out the writes that were in transit between shards.
     RestoreWithoutCompletion,
     /// A source does not tell the follower of a standby that it has lost data.

@@ -5,7 +5,7 @@
 //!
 //! * The files: `format.rs` and `store.rs`. `index.rs` lists them and reads their headers.
 //! * Writing: `archiver.rs` has the loops. `full_copy.rs` and `capture.rs` read from the cluster (`source.rs`) into files (`output.rs`).
-//! * Deleting: `retention.rs` decides.
+//! * Checking and deleting: `inventory.rs` says what can be restored, and `retention.rs` what has expired.
 //! * Reading: `reader.rs`. `timeline.rs` finds points, flushes (`losses.rs`) and what is missing. `replay.rs` makes a backup of a point.
 //! * The commands: `commands.rs`, with `report.rs`.
 
@@ -16,6 +16,7 @@ mod format;
 mod full_copy;
 mod in_memory;
 mod index;
+mod inventory;
 mod losses;
 mod output;
 mod reader;
@@ -28,8 +29,10 @@ mod store;
 mod tests;
 mod timeline;
 
-pub(crate) use commands::{exists_at, follow, forget, list, verify};
+pub(crate) use commands::{acknowledge_loss, exists_at, follow, forget, list, verify};
 pub use in_memory::{ArchivedPoint, ArchiverSettings, InMemoryArchive};
+pub(crate) use inventory::inventory_from_wire;
 pub(crate) use losses::Databases;
 pub(crate) use reader::Archive;
+pub(crate) use report::exact;
 pub(crate) use timeline::Wanted;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use rivermark_input::{ConnectionArguments, duration};
 use rivermark_inspect::Position;
-use rivermark_types::DatabaseIndex;
 use rivermark_types::limits::DATABASES;
+use rivermark_types::{DatabaseIndex, IsoTime, UnixMillis};
 
 const BACKUP_EXAMPLES: &str = "\
 Examples:
@@ -31,7 +31,7 @@ Examples:
   rivermark restore --skip-existing sunday.backup
   rivermark restore --merge --dry-run --match orders sunday.backup
   rivermark restore --archive s3://backups/prod
-  rivermark restore --archive s3://backups/prod --before-flush --merge
+  rivermark restore --archive s3://backups/prod --before-flush --merge --join
   rivermark restore --archive s3://backups/prod --at 2027-01-02T09:41Z --match orders --merge";
 
 /// Each point pauses writes for a moment, and the cluster keeps deleted data until the next one.
@@ -44,7 +44,7 @@ pub struct BackupArguments {
     ///
     /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or AWS_PROFILE, as for the AWS CLI. Set
     /// AWS_ENDPOINT_URL for a store other than Amazon S3
-    #[arg(value_name = "FILE", required_unless_present_any = ["into_directory", "follow", "list", "forget_archive"])]
+    #[arg(value_name = "FILE", required_unless_present_any = ["into_directory", "follow", "list", "forget_archive", "acknowledge_archive_loss"])]
     pub(crate) files: Vec<PathBuf>,
     /// Write a full backup into this directory, named rivermark-TIME.backup
     #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "since", "directories", "verify"])]
@@ -65,6 +65,9 @@ pub struct BackupArguments {
     /// Make the cluster stop reporting an archive that you no longer write. Its files remain
     #[arg(long, conflicts_with_all = ["files", "series", "every", "keep_days", "list", "since", "replace", "directories", "partial", "verify"])]
     pub(crate) forget_archive: bool,
+    /// Make the cluster stop reporting the points that its archive has lost so far
+    #[arg(long, conflicts_with_all = ["files", "series", "every", "keep_days", "list", "forget_archive", "since", "replace", "directories", "partial", "verify"])]
+    pub(crate) acknowledge_archive_loss: bool,
     /// Write only what has changed since this backup
     #[arg(long, value_name = "FILE")]
     pub(crate) since: Option<PathBuf>,
@@ -101,8 +104,8 @@ pub struct RestoreArguments {
     #[arg(long, value_name = "ARCHIVE", conflicts_with_all = ["files", "abandon"])]
     pub(crate) archive: Option<PathBuf>,
     /// Restore the last point that is not after this time (UTC, unless it has an offset), or as long ago as 15m, 1h or 2d
-    #[arg(long, value_name = "TIME", requires = "archive", conflicts_with_all = ["files", "abandon"], value_parser = Position::parse)]
-    pub(crate) at: Option<Position>,
+    #[arg(long, value_name = "TIME", requires = "archive", conflicts_with_all = ["files", "abandon"], value_parser = parse_time)]
+    pub(crate) at: Option<UnixMillis>,
     /// Restore the last point before the latest FLUSHALL or FLUSHDB. With --merge, only the flushed databases are restored
     #[arg(long, requires = "archive", conflicts_with_all = ["files", "abandon", "at"])]
     pub(crate) before_flush: bool,
@@ -122,6 +125,10 @@ pub struct RestoreArguments {
     /// settings
     #[arg(long, conflicts_with_all = ["skip_existing", "abandon"])]
     pub(crate) merge: bool,
+    /// With --merge, also put the saved members of lists, sets, sorted sets and hashes beside the live ones, so that queues get their
+    /// jobs back. Repeating it adds nothing
+    #[arg(long, requires = "merge", conflicts_with_all = ["skip_existing", "abandon"])]
+    pub(crate) join: bool,
     /// Only show what --merge would do. It loads the backup under temporary keys, and deletes them again
     #[arg(long, requires = "merge", conflicts_with_all = ["skip_existing", "abandon"])]
     pub(crate) dry_run: bool,
@@ -166,6 +173,24 @@ fn parse_database(text: &str) -> Result<DatabaseIndex, String> {
         .ok_or_else(|| format!("write a number from 0 to {}", DATABASES - 1))
 }
 
+/// Accepts an entry id too, but not a time with a sequence number: `2027-01-04-1055` would be midnight.
+fn parse_time(text: &str) -> Result<UnixMillis, String> {
+    /// As milliseconds, a smaller number would be a time before 1974.
+    const SECONDS_MAX: u64 = 100_000_000_000;
+    let position = Position::parse(text)?;
+    if let Some((time, number)) = text.trim().rsplit_once('-')
+        && time.parse::<u64>().is_err()
+        && IsoTime::parse(text.trim().as_bytes()).is_none()
+        && IsoTime::parse(time.as_bytes()).is_some()
+    {
+        return Err(format!(
+            "-{number} is neither a time of day nor an offset from UTC. Write a time such as 2027-01-04T10:55, or 2027-01-04T10:55-05:00"
+        ));
+    }
+    let ms = position.first.0.ms;
+    Ok(UnixMillis::new(if ms < SECONDS_MAX { ms * 1000 } else { ms }))
+}
+
 fn parse_interval(text: &str) -> Result<Duration, String> {
     let interval = duration::parse(text)?;
     if INTERVALS.contains(&interval) {
@@ -182,4 +207,34 @@ pub struct ClusterArguments {
     pub(crate) wait_seconds: u64,
     #[command(flatten)]
     pub connection: ConnectionArguments,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_has_no_sequence_number() {
+        const AT_10_55: u64 = 1_799_060_100_000;
+        for typed in [
+            "2027-01-04T10:55",
+            "2027-01-04 10:55Z",
+            "2027-01-04T05:55-05:00",
+            "1799060100",
+            "1799060100000-7",
+        ] {
+            assert_eq!(parse_time(typed), Ok(UnixMillis::new(AT_10_55)), "{typed}");
+        }
+        assert_eq!(parse_time("2027-01-04T05:55-0500"), Ok(UnixMillis::new(AT_10_55)));
+        for typed in [
+            "2027-01-04-1055",
+            "2027-01-04-10",
+            "2027-01-04-105500",
+            "2027-01-04T10:55Z-3",
+            "2027-01-04-0955",
+        ] {
+            assert!(parse_time(typed).is_err_and(|error| error.contains("such as")), "{typed}");
+        }
+        assert!(parse_time("-15m").is_ok());
+    }
 }

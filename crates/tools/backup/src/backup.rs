@@ -20,8 +20,8 @@ use crate::destination::series::Series;
 use crate::directories::Directories;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
-use crate::remote::{ConnectFuture, RemoteCluster};
-use crate::report::{users_and_settings, warn_of_future, warn_of_missing, warn_of_unfinished_restore};
+use crate::remote::{Connect, ConnectFuture, RemoteCluster};
+use crate::report::{users_and_settings, warn_of_future, warn_of_missing, warn_of_origin};
 use crate::verify::{verify, verify_archive};
 use crate::writer::{BackupSource, Writer};
 
@@ -34,11 +34,15 @@ pub(crate) const CHAIN_FILES_MAX: usize = 750;
 /// No backup was written, or the one to verify is not intact.
 pub fn backup<'a>(
     arguments: &'a BackupArguments,
-    connecting: ConnectFuture<'a>,
+    connect: Connect<'a>,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
         if let Some(location) = &arguments.follow {
-            return archive::follow(location, arguments, connecting).await;
+            return archive::follow(location, arguments, connect).await;
+        }
+        let connecting = connect();
+        if arguments.acknowledge_archive_loss {
+            return archive::acknowledge_loss(&arguments.cluster, connecting).await;
         }
         if let Some(location) = &arguments.list {
             return if arguments.verify { verify_archive(location) } else { archive::list(location) };
@@ -196,6 +200,6 @@ fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Inst
     }
     warn_of_future(source.moment);
     warn_of_missing(&source.missing_shards);
-    warn_of_unfinished_restore(&source.topology);
+    warn_of_origin(&source.topology);
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::Blobs;
+use rivermark_commands::command::{MessageId, ShardPair};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{Need, PinnedBlobs, RaftNode, ReadColdError, is_offloading_disabled};
 use rivermark_shards::{BackupShard, Image};
@@ -19,7 +20,6 @@ use tonic::{Code, Status, Streaming};
 use crate::access::ShardAccess;
 use crate::listing::decode_listing;
 use crate::packing::{Damage, cut};
-use crate::previous_release::steps;
 
 pub(crate) const DISCONNECTED: &str = "the backup client disconnected";
 /// A backup recognizes a revocation by these ends of its message.
@@ -39,20 +39,16 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    /// Serves the call after its first request.
-    pub async fn run(
-        mut self,
-        shards: &Arc<dyn ShardAccess>,
-        first: &wire::ExportRequest,
-    ) -> Result<(), Status> {
-        let mut point = if first.point == 0 {
-            Box::pin(steps::capture(&mut self, shards, first)).await?
-        } else {
-            let gone = || Status::unavailable(format!("node {} has given up the point", self.raft.node_id()));
-            let point = shards.claim_point(self.shard, first.point).ok_or_else(gone)?;
-            self.send(Part::Prepared(Prepared {})).await?;
-            point
-        };
+    /// Takes over the shard's part of a point, which the call's first request has named.
+    pub async fn claim(&mut self, shards: &Arc<dyn ShardAccess>, point: u64) -> Result<BackupShard, Status> {
+        let gone = || Status::unavailable(format!("node {} has given up the point", self.raft.node_id()));
+        let point = shards.claim_point(self.shard, point).ok_or_else(gone)?;
+        self.send(Part::Prepared(Prepared {})).await?;
+        Ok(point)
+    }
+
+    /// Serves the rest of the call.
+    pub async fn run(mut self, mut point: BackupShard) -> Result<(), Status> {
         let known = loop {
             // The caller reads only a few shards at a time, so this may take long.
             let request = unless_revoked(&self.raft, &point.image, self.requests.message()).await??;
@@ -60,7 +56,7 @@ impl Export {
             if request.parts.is_empty() {
                 break request.known;
             }
-            point.incoming.extend(request.parts.into_iter().map(steps::from_wire));
+            point.incoming.extend(request.parts.into_iter().map(part_from_wire));
         };
         if mutants::is_on(Mutant::SkipCompletion) {
             point.incoming.clear();
@@ -187,4 +183,10 @@ async fn failure(error: io::Error, blobs: &PinnedBlobs, raft: &RaftNode, shard: 
 
 fn response(part: Part) -> wire::ExportResponse {
     wire::ExportResponse { part: Some(part) }
+}
+
+/// Only the previous release's command sends parts of transactions.
+fn part_from_wire(part: wire::TransactionPart) -> (MessageId, Bytes) {
+    let shard_pair = ShardPair { from: ShardId::new(part.from_shard), to: ShardId::new(part.to_shard) };
+    (MessageId { shard_pair, number: part.number }, part.packed)
 }

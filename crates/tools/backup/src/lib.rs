@@ -5,7 +5,7 @@
 //!
 //! * Without sockets or files: `packing.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`. `catalog.rs` keeps the list of keys out of memory. `bucket/` keeps it in S3.
-//! * On a node: `service.rs` and `export.rs`. `remote.rs` and `point.rs` call them. `previous_release/` does the same with release 0.6.0.
+//! * On a node: `service.rs` and `export.rs`. `remote.rs`, `take_point.rs` and `point.rs` call them. `previous_release/` does the same with release 0.6.0.
 //! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with the files in `restore/`).
 //! * `archive/` keeps a continuous archive, and turns any of its points into a backup.
 
@@ -37,6 +37,7 @@ mod report;
 mod restore;
 mod service;
 mod spool;
+mod take_point;
 #[cfg(test)]
 mod tests;
 mod verify;

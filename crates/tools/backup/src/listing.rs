@@ -5,6 +5,7 @@ use std::io;
 
 use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue, wire_struct};
+use rivermark_commands::value::ValueType;
 use rivermark_stream::backup::Outline;
 use rivermark_types::{StreamKey, UnixMillis};
 
@@ -69,6 +70,10 @@ wire_struct! {
 impl ListedStream {
     pub fn is_value(&self) -> bool {
         self.outline.value_type.is_some()
+    }
+
+    pub fn is_collection(&self) -> bool {
+        self.outline.value_type.is_some_and(|kind| kind != ValueType::String)
     }
 
     pub fn bytes(&self) -> u64 {

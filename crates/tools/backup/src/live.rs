@@ -1,6 +1,6 @@
 //! Reads the shards of a running cluster.
 //!
-//! The cluster takes a point first (`point.rs`), which is read afterwards. If a node dies or revokes its part, the cluster takes
+//! The cluster takes a point first (`take_point.rs`), which is read afterwards. If a node dies or revokes its part, the cluster takes
 //! another point. Spans that are already in the file count as known, and are not sent twice.
 
 use std::io::Write;
@@ -21,9 +21,10 @@ use crate::catalog::Catalog;
 use crate::export::revocation;
 use crate::listing::listings;
 use crate::packing::Piece;
-use crate::point::{ShardReader, TakenPoint, take_point};
+use crate::point::{ShardReader, TakenPoint};
 use crate::progress::Progress;
 use crate::remote::{RemoteCluster, is_permanent};
+use crate::take_point::take_point;
 use crate::writer::{BackupSource, Writer};
 
 /// How often in a row reading may be interrupted without progress before the backup fails.
@@ -108,6 +109,12 @@ fn pause_after(status: &Status, interruptions: u32) -> anyhow::Result<Duration> 
         );
     }
     say_err!("{cause}. The backup continues from a later moment");
+    if need == Need::Erasure {
+        say_err!(
+            "warning: the file keeps the erased data that this backup has already read, although no restore shows it. To erase it there \
+             too, back up again and delete this backup"
+        );
+    }
     Ok(SHORTAGE_PAUSE)
 }
 

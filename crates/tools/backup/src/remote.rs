@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::{Command, Topology};
+use rivermark_commands::Query;
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::{Load, Merge, MergeResult};
 use rivermark_raft::AdminClient;
@@ -18,12 +19,16 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use crate::arguments::{BackupArguments, ClusterArguments};
+use crate::bucket::root_cause;
 use crate::listing::{decoded, encoded};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Connects to the cluster. It is not awaited if the command needs no cluster.
 pub type ConnectFuture<'a> = LocalBoxFuture<'a, anyhow::Result<AdminClient>>;
+
+/// Begins a connection, with the addresses and credentials that the files have now.
+pub type Connect<'a> = &'a dyn Fn() -> ConnectFuture<'a>;
 
 pub(crate) struct RemoteCluster {
     pub operator: AdminClient,
@@ -35,6 +40,10 @@ pub(crate) struct RemoteCluster {
 }
 
 impl RemoteCluster {
+    pub fn new(operator: AdminClient, topology: Topology, wait_max: Duration) -> Self {
+        Self { operator, topology, wait_max, failed_calls: AtomicUsize::new(0) }
+    }
+
     pub async fn connect(
         connecting: ConnectFuture<'_>,
         arguments: &ClusterArguments,
@@ -45,9 +54,7 @@ impl RemoteCluster {
         let mut retry_timeout = RetryTimeout { wait_max, since: Some(Instant::now()) };
         loop {
             match operator.current_topology().await {
-                Ok(topology) => {
-                    return Ok(Self { operator, topology, wait_max, failed_calls: AtomicUsize::new(0) });
-                }
+                Ok(topology) => return Ok(Self::new(operator, topology, wait_max)),
                 Err(error) => {
                     retry_timeout
                         .pause(&Status::unavailable(format!("the metadata shard has no leader: {error}")))
@@ -68,7 +75,7 @@ impl RemoteCluster {
         let operator = connecting.await?;
         let wait_max = Duration::from_secs(arguments.cluster.wait_seconds);
         let topology = operator.topology().await?;
-        Ok(Self { operator, topology, wait_max, failed_calls: AtomicUsize::new(0) })
+        Ok(Self::new(operator, topology, wait_max))
     }
 
     pub fn cluster(&self) -> Bytes {
@@ -151,13 +158,24 @@ impl RemoteCluster {
         )
     }
 
+    pub async fn inspect_lists<T: WireValue>(&self, queries: &[Query]) -> anyhow::Result<Vec<T>> {
+        let request = wire::InspectListsRequest {
+            cluster: self.cluster(),
+            queries: queries.iter().map(encoded).collect(),
+        };
+        one_for_each(
+            queries,
+            &self.call_any(async |mut node| node.inspect_lists(request.clone()).await).await?.answers,
+        )
+    }
+
     fn merge_request(&self, merges: &[Merge]) -> wire::MergeRequest {
         wire::MergeRequest { cluster: self.cluster(), merges: merges.iter().map(encoded).collect() }
     }
 }
 
-fn one_for_each<T: WireValue>(merges: &[Merge], results: &[Bytes]) -> anyhow::Result<Vec<T>> {
-    let sent = merges.len();
+fn one_for_each<T: WireValue>(requests: &[impl WireValue], results: &[Bytes]) -> anyhow::Result<Vec<T>> {
+    let sent = requests.len();
     let received = results.len();
     anyhow::ensure!(sent == received, "a node returned results for {received} of {sent} streams");
     Ok(results.iter().map(decoded).collect::<Result<_, _>>()?)
@@ -170,7 +188,7 @@ pub(crate) fn node_error(node: NodeId, status: &Status) -> Status {
         }
         // Only transport errors have a source.
         _ if std::error::Error::source(status).is_some() => {
-            Status::aborted(format!("node {node} is not responding"))
+            Status::aborted(format!("node {node} is not responding: {}", root_cause(status)))
         }
         code => Status::new(code, status.message()),
     }

@@ -134,7 +134,15 @@ pub(crate) fn warn_of_missing(shards: &[u32]) {
 }
 
 /// `topology` is the one that the backup has saved.
-pub(crate) fn warn_of_unfinished_restore(topology: &Topology) {
+/// Says why the keys of a backup may not be those of one cluster at one instant.
+pub(crate) fn warn_of_origin(topology: &Topology) {
+    let standby = topology.standby();
+    if standby.is_read_only() && !standby.source.selection.is_empty() {
+        say_err!(
+            "warning: the backup is of a standby that copies only some keys ({}). Its other keys are older than the backup's time",
+            printable(standby.source.selection.as_bytes())
+        );
+    }
     if !topology.unfinished_restores().is_empty() {
         say_err!(
             "the backup is partial: a restore into its cluster was unfinished, so streams may be missing or incomplete"

@@ -6,6 +6,8 @@
 
 mod existing;
 mod job_queues;
+mod left_out;
+mod live_lists;
 mod loader;
 mod merge;
 mod merge_report;
@@ -22,13 +24,14 @@ use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use futures_util::future::LocalBoxFuture;
+use rivermark_cluster::archive::ArchiveChange;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::scripts::AddLibraries;
 use rivermark_cluster::{Command, Setting, Topology};
-use rivermark_commands::command::MergeResult;
+use rivermark_commands::command::{Joined, MergeResult};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_types::{StreamKey, versions};
 
 use crate::archive::{self, Archive, Wanted};
 use crate::arguments::RestoreArguments;
@@ -39,14 +42,13 @@ use crate::progress::Progress;
 use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{
-    SomeNames, counted, stream_name, users_and_settings, warn_of_future, warn_of_missing,
-    warn_of_unfinished_restore,
+    SomeNames, counted, stream_name, users_and_settings, warn_of_future, warn_of_missing, warn_of_origin,
 };
 use crate::restore::existing::{Mode, first_existing};
 use crate::restore::job_queues::{JobQueues, QueueNames, may_be_counter};
 use crate::restore::loader::{Loader, find_progress};
 use crate::restore::merge_report::MergeReport;
-use crate::restore::passes::{RestoreKind, restore_in_passes};
+use crate::restore::passes::{Owner, RestoreKind, restore_in_passes};
 use crate::restore::queue_plan::{plan_queues, report_queues};
 use crate::restore::restored::Restored;
 use crate::restore::selection::{NO_RETENTION_ID, Selection};
@@ -56,6 +58,7 @@ use crate::restore::source::Source;
 const SKIPPED_NAMES_MAX: usize = 20;
 const MERGE_ID: u64 = 1 << 41;
 const DRY_RUN_ID: u64 = 1 << 42;
+const JOIN_ID: u64 = 1 << 43;
 
 /// # Errors
 /// A file is not intact, the cluster holds conflicting data, the restore was interrupted, or it skipped streams without
@@ -89,12 +92,9 @@ async fn open_archive<'a>(
     names: &RefCell<QueueNames>,
     mut connecting: ConnectFuture<'a>,
 ) -> anyhow::Result<(Chain, ConnectFuture<'a>)> {
-    /// As milliseconds, a smaller number would be a time before 1974.
-    const SECONDS_MAX: u64 = 100_000_000_000;
     let mut archive = Archive::open(location)?;
-    let wanted = match arguments.at.as_ref().map(|position| position.first.0.ms) {
-        Some(seconds @ ..SECONDS_MAX) => Wanted::At(UnixMillis::new(seconds * 1000)),
-        Some(ms) => Wanted::At(UnixMillis::new(ms)),
+    let wanted = match arguments.at {
+        Some(time) => Wanted::At(time),
         None if arguments.before_flush => {
             let operator = archive
                 .learn_flushes_from(RemoteCluster::connect(connecting, &arguments.cluster).await?)
@@ -145,15 +145,20 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
         bytes,
         unfinished,
     };
+    ensure!(
+        !arguments.join || remote.topology.version() >= versions::JOINED_COLLECTIONS,
+        "--join needs cluster version {}: upgrade all nodes, and run `rivermark cluster finish-upgrade`",
+        versions::JOINED_COLLECTIONS
+    );
     let mut queues = plan_queues(&remote, &source, names.into_inner()).await?;
     let selection_id = selection.id(latest.id());
     if arguments.merge {
         let (kind, id) = if arguments.dry_run {
             (RestoreKind::DryRun, DRY_RUN_ID)
         } else {
-            (RestoreKind::Merge, MERGE_ID)
+            (RestoreKind::Merge, if arguments.join { JOIN_ID } else { MERGE_ID })
         };
-        return run_merge(&remote, &source, queues, kind, selection_id ^ id, started).await;
+        return run_merge(&remote, &source, arguments, queues, kind, selection_id ^ id, started).await;
     }
     let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
     let mode = match interrupted {
@@ -165,6 +170,13 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     };
     let (restored, skipped) =
         load(&remote, &source, &mut queues, mode, interrupted.is_some()).await.context(unfinished)?;
+    let is_whole_archive = arguments.archive.is_some() && selection.includes_metadata(mode);
+    if is_whole_archive && remote.topology.version() >= versions::ARCHIVE_INVENTORY {
+        remote
+            .propose(&Command::Archive(ArchiveChange::Expect { is_expected: true }))
+            .await
+            .context(unfinished)?;
+    }
     remote.propose(&Command::EndRestore(mode.restore_id(selection_id))).await.context(unfinished)?;
     let metadata = if selection.includes_metadata(mode) {
         users_and_settings(&latest.topology)
@@ -203,7 +215,7 @@ async fn load(
     let progress = Progress::new("restoring", source.bytes);
     let mut skipped = SomeNames::up_to(SKIPPED_NAMES_MAX);
     let mut has_modified = false;
-    let load_batch = async |batch: &[ListedStream], restored: &mut Restored| {
+    let load_batch = async |batch: &[ListedStream], _, restored: &mut Restored| {
         let mut targets = source.targets(batch);
         let mut loader = Loader::new(remote, source.chain, mode);
         match mode {
@@ -240,6 +252,7 @@ async fn load(
 async fn run_merge(
     remote: &RemoteCluster,
     source: &Source<'_>,
+    arguments: &RestoreArguments,
     mut queues: JobQueues,
     kind: RestoreKind,
     id: u64,
@@ -252,15 +265,24 @@ async fn run_merge(
     let progress = Progress::new("merging", source.bytes);
     let mode = kind.merge_mode();
     let mut existing = MergeReport::default();
-    let merge_batch = async |batch: &[ListedStream], restored: &mut Restored| {
+    let has_records = remote.topology.version() >= versions::JOINED_COLLECTIONS;
+    let merge_batch = async |batch: &[ListedStream], owner, restored: &mut Restored| {
         let targets = source.targets(batch);
-        let results = merge::merge(remote, source.chain, &targets, mode, &progress).await?;
+        let results = if has_records && owner == Owner::Unknown {
+            merge::merge_with_records(remote, source.chain, &targets, mode, arguments.join, &progress).await?
+        } else {
+            merge::merge(remote, source.chain, &targets, mode, &progress).await?
+        };
         for (target, result) in targets.iter().zip(results) {
-            if result == MergeResult::Created {
+            if let MergeResult::Created | MergeResult::Joined(Joined { is_created: true, .. }) = result {
                 restored.add(target, source.policies);
-            } else {
-                existing.add(target, &result, source.policies);
             }
+            // A cluster of an earlier version does not say what a live collection lacks.
+            let is_uncounted = !has_records && owner == Owner::Unknown && target.listed.is_collection();
+            if is_uncounted && result == (MergeResult::Kept { is_equal: false }) {
+                existing.left_out.add(&target.listed.key, target.listed.outline.totals.entries);
+            }
+            existing.add(target, &result, source.policies);
         }
         Ok(())
     };
@@ -280,7 +302,9 @@ async fn run_merge(
     if !is_dry_run {
         report_end(source.chain.latest(), &restored, started);
     }
-    merged.and(report_queues(&queues, source.selection))
+    let of_queues = report_queues(&queues, source.selection);
+    existing.left_out.report(arguments, source.chain.latest().summary.moment);
+    merged.and(of_queues)
 }
 
 fn report_end(latest: &BackupFile, restored: &Restored, started: Instant) {
@@ -292,7 +316,7 @@ fn report_end(latest: &BackupFile, restored: &Restored, started: Instant) {
     restored.policies.report();
     warn_of_future(latest.summary.moment);
     warn_of_missing(&latest.summary.missing_shards);
-    warn_of_unfinished_restore(&latest.topology);
+    warn_of_origin(&latest.topology);
 }
 
 /// The mode of the restore that this one resumes.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_audit::AuditEvent;
-use rivermark_cluster::archive::{ArchiveChange, ArchiveProgress};
+use rivermark_cluster::archive::{ArchiveChange, ArchiveProgress, ArchiveState};
 use rivermark_cluster::{self as metadata, Topology};
 use rivermark_commands::codec::WireValue;
-use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult};
+use rivermark_commands::command::{Load, Merge, MergeRefusal, MergeResult};
 use rivermark_commands::point::PointError;
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
@@ -26,9 +27,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::{NoPoint, ShardAccess};
+use crate::archive::inventory_from_wire;
 use crate::export::{Export, ExportResult};
 use crate::listing::{decoded, encoded};
 use crate::point::{CANNOT_READ, STILL_MIGRATING, WRITE_PAUSE_MAX};
+use crate::previous_release::steps;
 
 /// An entry of the maximum size, plus space for the stream metadata in a load.
 const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;
@@ -134,12 +137,20 @@ impl Backup for Service {
         let (out, responses) = mpsc::channel(PIECES_AHEAD);
         let raft = Arc::clone(&self.raft);
         let shards = Arc::clone(&self.shards);
-        let export = Export { raft: Arc::clone(&raft), shard, requests, out: out.clone() };
+        let mut export = Export { raft: Arc::clone(&raft), shard, requests, out: out.clone() };
         let event = AuditEvent::of_operator(address, "backup read", &format!("shard {shard}"));
         tokio::spawn(async move {
+            let serve = async {
+                let point = if first.point == 0 {
+                    Box::pin(steps::capture(&mut export, &shards, &first)).await?
+                } else {
+                    export.claim(&shards, first.point).await?
+                };
+                export.run(point).await
+            };
             let served = tokio::select! {
                 biased;
-                served = export.run(&shards, &first) => served,
+                served = serve => served,
                 // The lease and the pause end at once.
                 () = out.closed() => Ok(()),
             };
@@ -211,7 +222,7 @@ impl Backup for Service {
     async fn merge(&self, request: Request<wire::MergeRequest>) -> Reply<wire::MergeResponse> {
         let address = request.remote_addr();
         let merges = self.accept_merges(request)?;
-        let is_dry_run = merges.iter().all(|merge| merge.mode == MergeMode::DryRun);
+        let is_dry_run = merges.iter().all(|merge| merge.mode.is_dry_run());
         let event =
             AuditEvent::of_operator(address, "restore merge", if is_dry_run { "dry run" } else { "" });
         let event = event.with_details(merges.iter().map(|merge| &merge.to.name()[..]));
@@ -227,6 +238,27 @@ impl Backup for Service {
         };
         let results = outcomes?.into_iter().map(result).collect::<Result<_, _>>()?;
         Ok(Response::new(wire::MergeResponse { results }))
+    }
+
+    async fn inspect_lists(
+        &self,
+        request: Request<wire::InspectListsRequest>,
+    ) -> Reply<wire::InspectListsResponse> {
+        let wire::InspectListsRequest { cluster, queries } = request.into_inner();
+        self.check_cluster(&cluster)?;
+        self.require(versions::JOINED_COLLECTIONS)?;
+        let answer = async |query: Bytes| {
+            let query @ (Query::ListEnd(_) | Query::ListHashes { .. }) = decoded(&query).map_err(invalid)?
+            else {
+                return Err(invalid("the query is not about a list"));
+            };
+            match self.shards.query(query).await.map_err(Status::unavailable)? {
+                Outcome::Bytes(answer) => Ok(answer),
+                other => Err(unexpected(&other)),
+            }
+        };
+        let answers = stream::iter(queries).map(answer).buffered(QUERIES_IN_FLIGHT).try_collect().await?;
+        Ok(Response::new(wire::InspectListsResponse { answers }))
     }
 
     async fn take_point(&self, request: Request<wire::PointRequest>) -> Reply<wire::PointResponse> {
@@ -258,6 +290,11 @@ impl Backup for Service {
         let action =
             if report.is_first { Some("archive begin") } else { report.is_last.then_some("archive end") };
         let event = action.map(|action| AuditEvent::of_operator(address, action, &report.location));
+        let state = ArchiveState {
+            inventory: report.inventory.map(inventory_from_wire),
+            unchecked_ms: report.unchecked_ms,
+            ..ArchiveState::default()
+        };
         let progress = ArchiveProgress {
             archiver: report.archiver,
             is_stopped: report.is_last,
@@ -268,6 +305,11 @@ impl Backup for Service {
             lag_ms: report.lag_ms,
             problem: report.problem,
             warning: report.warning,
+            state: if self.require(versions::ARCHIVE_INVENTORY).is_ok() {
+                state
+            } else {
+                ArchiveState::default()
+            },
         };
         let change = ArchiveChange::Report { progress, replaces: report.replaces.map(UnixMillis::new) };
         let outcome = self.raft.propose_metadata(metadata::Command::Archive(change)).await;
@@ -284,6 +326,20 @@ impl Backup for Service {
             Err(rejection) => return Err(Status::unavailable(rejection.to_string())),
         };
         Ok(Response::new(wire::ArchiveReportResponse { other }))
+    }
+
+    async fn report_failed_start(
+        &self,
+        request: Request<wire::FailedStart>,
+    ) -> Reply<wire::FailedStartResponse> {
+        let wire::FailedStart { cluster, location, problem } = request.into_inner();
+        self.check_cluster(&cluster)?;
+        self.check_may_be_archived()?;
+        self.require(versions::ARCHIVE_INVENTORY)?;
+        let change = ArchiveChange::FailStart { location, problem, now: self.raft.now() };
+        let outcome = self.raft.propose_metadata(metadata::Command::Archive(change)).await;
+        outcome.map_err(|_| Status::unavailable("the metadata shard has no leader"))?;
+        Ok(Response::new(wire::FailedStartResponse {}))
     }
 }
 

@@ -10,9 +10,7 @@ use rivermark_stream::backup::Outline;
 use crate::archive;
 use crate::catalog::Catalog;
 use crate::chain::{Chain, Policies};
-use crate::report::{
-    Totals, counted, stream_name, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
-};
+use crate::report::{Totals, counted, stream_name, users_and_settings, warn_of_missing, warn_of_origin};
 
 pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     match (Chain::open(paths), paths) {
@@ -62,7 +60,7 @@ fn verify_chain(chain: &Chain, names_files: bool) -> anyhow::Result<()> {
         say!("{}: {kind} backup {:016x} of {moment} UTC, {size}", file.name, file.id());
     }
     warn_of_missing(&latest.summary.missing_shards);
-    warn_of_unfinished_restore(&latest.topology);
+    warn_of_origin(&latest.topology);
     match missing {
         None => say!("OK: {totals}; {}", users_and_settings(&latest.topology)),
         Some(missing) => say!("all checksums match. A restore also needs {missing}, which was not checked"),

@@ -37,7 +37,7 @@ Examples:
   # Compare both sides:
   rivermark import redis://old:6379 --check
 
-Passwords are read from RIVERMARK_SOURCE_PASSWORD and, for the target, RIVERMARK_PASSWORD, or prompted for.
+Passwords are read from RIVERMARK_SOURCE_PASSWORD and, for the target, RIVERMARK_PASSWORD, or from files, or prompted for.
 Exit status: 0 if both sides are equal, 1 if they are not, 2 if the import did not finish.";
 
 #[derive(Debug, Args)]
@@ -120,6 +120,12 @@ pub struct ImportArguments {
     /// Also copy default policies, and delete those that only the standby has
     #[arg(long, help_heading = "Standby", requires = "standby")]
     pub(crate) default_policies: bool,
+    /// File whose first line is the password for the source. It is read again for each connection
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// The same for the target
+    #[arg(long, value_name = "FILE")]
+    pub(crate) to_password_file: Option<PathBuf>,
     /// CA certificate to verify the source with [default: the system's CA certificates]
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub(crate) cacert: Option<PathBuf>,

@@ -4,11 +4,13 @@ mod url_options;
 
 use std::fmt;
 use std::io::{self, IsTerminal};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, IntoConnectionInfo, RedisConnectionInfo};
+use rivermark_input::password;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::url_options::UrlOptions;
@@ -55,7 +57,12 @@ pub(crate) struct Endpoint {
     pub database: Option<i64>,
     user: Option<String>,
     password: Option<String>,
+    /// It takes precedence over `password`.
+    password_file: Option<PathBuf>,
     tls: Option<Tls>,
+    /// Whether this is the follower of a standby, which runs for months.
+    is_follower: bool,
+    has_logged_in: bool,
 }
 
 impl Endpoint {
@@ -65,7 +72,7 @@ impl Endpoint {
         let identity = cert.as_ref().zip(key.as_ref());
         let tls =
             TlsOptions { authority, identity, server_name: server_name.as_ref(), is_insecure: *insecure };
-        Self::parse(SOURCE, source, &tls)
+        Self::parse(SOURCE, source, &tls)?.with_options(arguments, arguments.password_file.clone())
     }
 
     pub fn target(arguments: &ImportArguments) -> anyhow::Result<Self> {
@@ -74,7 +81,27 @@ impl Endpoint {
         let identity = to_cert.as_ref().zip(to_key.as_ref());
         let server_name = to_server_name.as_ref();
         let to = to.as_deref().unwrap_or("127.0.0.1:6379");
-        Self::parse(TARGET, to, &TlsOptions { authority, identity, server_name, is_insecure: *to_insecure })
+        Self::parse(TARGET, to, &TlsOptions { authority, identity, server_name, is_insecure: *to_insecure })?
+            .with_options(arguments, arguments.to_password_file.clone())
+    }
+
+    fn with_options(
+        self,
+        arguments: &ImportArguments,
+        password_file: Option<PathBuf>,
+    ) -> anyhow::Result<Self> {
+        let endpoint = Self { password_file, is_follower: arguments.standby && !arguments.resync, ..self };
+        endpoint.password()?;
+        Ok(endpoint)
+    }
+
+    fn password(&self) -> anyhow::Result<Option<String>> {
+        match &self.password_file {
+            Some(file) => password::read_file(&format!("{}password-file", self.side.flag_prefix), file)
+                .map(Some)
+                .map_err(anyhow::Error::msg),
+            None => Ok(self.password.clone()),
+        }
     }
 
     fn parse(side: Side, text: &str, options: &TlsOptions<'_>) -> anyhow::Result<Self> {
@@ -141,7 +168,10 @@ impl Endpoint {
             // Redis 5 has no users, and takes only a password.
             user: given.user.filter(|user| user != "default"),
             password: given.password,
+            password_file: None,
             tls,
+            is_follower: false,
+            has_logged_in: false,
         })
     }
 
@@ -153,6 +183,11 @@ impl Endpoint {
         }
         loop {
             match self.connect(&self.address, 0).await {
+                Err(Fault::Login(reason)) if self.password_file.is_some() => {
+                    bail!(
+                        "{reason}. Check the first line of {flag}password-file, and put the user in the URL: USER@HOST"
+                    )
+                }
                 Err(Fault::Login(_)) if self.password.is_none() && std::io::stdin().is_terminal() => {
                     let prompt = format!("Password for {}: ", self.describe(&self.address));
                     self.password =
@@ -170,7 +205,11 @@ impl Endpoint {
                 Err(Fault::Unavailable(reason)) => {
                     bail!("{reason}. Check that this is the port for Redis clients; for TLS, use rediss://")
                 }
-                other => return Ok(other.map(drop)?),
+                other => {
+                    other?;
+                    self.has_logged_in = true;
+                    return Ok(());
+                }
             }
         }
     }
@@ -188,12 +227,36 @@ impl Endpoint {
         Fault::Unavailable(format!("cannot reach {}: {reason}", self.describe(node)))
     }
 
-    /// Connects to this server or another node of its cluster. The login is sent from here, because the client
-    /// library would hide why it failed.
+    /// Connects to this server or another node of its cluster. A follower waits for a password or a certificate that is being renewed.
     pub async fn connect(&self, node: &Address, database: u32) -> Result<MultiplexedConnection> {
+        let fault = match self.connect_once(node, database).await {
+            Ok(connection) => return Ok(connection),
+            Err(fault) => fault,
+        };
+        if let Some(tls) = &self.tls {
+            tls.forget_files();
+        }
+        let waits = self.is_follower && self.has_logged_in;
+        Err(match fault {
+            Fault::Certificate(reason) if waits => Fault::Unavailable(reason),
+            Fault::Login(reason) if waits && self.password_file.is_some() => Fault::Unavailable(reason),
+            // With TLS 1.3, a server refuses a client's certificate after the handshake, which looks like any closed connection.
+            Fault::Unavailable(reason) if waits && self.tls.is_some() => {
+                let flag = self.side.flag_prefix;
+                Fault::Unavailable(format!(
+                    "{reason}. If the server runs, check that it accepts {flag}cert and {flag}key"
+                ))
+            }
+            fault => fault,
+        })
+    }
+
+    /// The login is sent from here, because the client library would hide why it failed.
+    async fn connect_once(&self, node: &Address, database: u32) -> Result<MultiplexedConnection> {
+        let password = self.password().map_err(|error| Fault::Login(format!("{error:#}")))?;
         let mut handshake = redis::pipe();
-        if self.user.is_some() || self.password.is_some() {
-            handshake.cmd("AUTH").arg(&self.user).arg(self.password.as_deref().unwrap_or_default());
+        if self.user.is_some() || password.is_some() {
+            handshake.cmd("AUTH").arg(&self.user).arg(password.unwrap_or_default());
         } else {
             handshake.cmd("SCAN").arg(0).arg("COUNT").arg(1);
         }

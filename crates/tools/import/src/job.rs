@@ -325,8 +325,11 @@ impl<'a> Job<'a> {
             bail!("{fault}. {HOW_TO_RESUME}");
         }
         if since.is_none() {
+            *outage = Outage { since: Some(Instant::now()), work_done, printed: BTreeSet::new() };
+        }
+        // The first fault of an outage is often only a closed connection.
+        if outage.printed.len() < PRINTED_FAULTS_MAX && outage.printed.insert(fault.to_string()) {
             note(&format!("Retrying: {fault}"));
-            *outage = Outage { since: Some(Instant::now()), work_done };
         }
         if let Some(session) = self.session.get() {
             session.note_outage(fault.to_string()).await;
@@ -340,10 +343,14 @@ impl<'a> Job<'a> {
     }
 }
 
+/// How many different faults of one outage are printed.
+const PRINTED_FAULTS_MAX: usize = 16;
+
 #[derive(Default)]
 struct Outage {
     since: Option<Instant>,
     work_done: u64,
+    printed: BTreeSet<String>,
 }
 
 pub(crate) fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>, noun: &str) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@
 //! If the user gives a CA, these are verified here: X.509 version 1, a common name without alternative names, and the
 //! CA's own certificate.
 
+use std::cell::RefCell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +17,10 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore,
+    SignatureScheme,
+};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -32,11 +36,20 @@ pub(crate) struct TlsOptions<'a> {
 }
 
 pub(crate) struct Tls {
-    trust: Arc<Trust>,
-    identity: Option<Arc<SingleCertAndKey>>,
+    authority: Option<PathBuf>,
+    identity: Option<(PathBuf, PathBuf)>,
+    is_insecure: bool,
+    /// `None` after a failure, so that the next connection reads the files again.
+    loaded: RefCell<Option<Loaded>>,
     /// The host in the URL.
     host: String,
     server_name: Option<String>,
+}
+
+#[derive(Clone)]
+struct Loaded {
+    trust: Arc<Trust>,
+    identity: Option<Arc<SingleCertAndKey>>,
 }
 
 #[derive(Debug)]
@@ -50,25 +63,46 @@ struct Trust {
 
 impl Tls {
     pub fn new(host: &str, options: &TlsOptions<'_>) -> anyhow::Result<Self> {
-        let private = options.authority.map(|file| read(file, pem::certificates)).transpose()?;
+        let tls = Self {
+            authority: options.authority.cloned(),
+            identity: options.identity.map(|(certificate, key)| (certificate.clone(), key.clone())),
+            is_insecure: options.is_insecure,
+            loaded: RefCell::default(),
+            host: host.to_owned(),
+            server_name: options.server_name.map(|name| name.trim().to_owned()),
+        };
+        tls.load()?;
+        Ok(tls)
+    }
+
+    /// The files may have been renewed.
+    pub fn forget_files(&self) {
+        self.loaded.take();
+    }
+
+    fn load(&self) -> anyhow::Result<Loaded> {
+        if let Some(loaded) = self.loaded.borrow().clone() {
+            return Ok(loaded);
+        }
+        let private = self.authority.as_ref().map(|file| read(file, pem::certificates)).transpose()?;
         let mut roots = RootCertStore::empty();
         let system_roots = || rustls_native_certs::load_native_certs().certs;
         roots.add_parsable_certificates(private.clone().unwrap_or_else(system_roots));
         let trust = Trust {
             roots,
             private: private.unwrap_or_default(),
-            is_insecure: options.is_insecure,
+            is_insecure: self.is_insecure,
             algorithms: provider().signature_verification_algorithms,
         };
-        Ok(Self {
-            trust: Arc::new(trust),
-            identity: options.identity.map(identity).transpose()?.map(Arc::new),
-            host: host.to_owned(),
-            server_name: options.server_name.map(|name| name.trim().to_owned()),
-        })
+        let identity = self.identity.as_ref().map(identity).transpose()?.map(Arc::new);
+        let loaded = Loaded { trust: Arc::new(trust), identity };
+        self.loaded.replace(Some(loaded.clone()));
+        Ok(loaded)
     }
 
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let Loaded { trust, identity } =
+            self.load().map_err(|error| io::Error::other(format!("{error:#}")))?;
         // A cluster announces its nodes by IP address, while their certificates may have only the name in the URL.
         let names = self
             .server_name
@@ -83,8 +117,8 @@ impl Tls {
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Verifier { trust: Arc::clone(&self.trust), names }));
-        let config = match self.identity.clone() {
+            .with_custom_certificate_verifier(Arc::new(Verifier { trust, names }));
+        let config = match identity {
             Some(identity) => builder.with_client_cert_resolver(identity),
             None => builder.with_no_client_auth(),
         };
@@ -228,11 +262,18 @@ fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDe
 }
 
 /// `ConfigBuilder::with_client_auth_cert` would refuse a certificate of version 1.
-fn identity((certificate, key_file): (&PathBuf, &PathBuf)) -> anyhow::Result<SingleCertAndKey> {
+fn identity((certificate, key_file): &(PathBuf, PathBuf)) -> anyhow::Result<SingleCertAndKey> {
     let key = read(key_file, pem::private_key)?;
     let key =
         ring::sign::any_supported_type(&key).with_context(|| format!("cannot use {}", key_file.display()))?;
-    Ok(CertifiedKey::new(read(certificate, pem::certificates)?, key).into())
+    let identity = CertifiedKey::new(read(certificate, pem::certificates)?, key);
+    anyhow::ensure!(
+        identity.keys_match() != Err(InconsistentKeys::KeyMismatch.into()),
+        "{} is not the key of {}",
+        key_file.display(),
+        certificate.display()
+    );
+    Ok(identity.into())
 }
 
 fn read<T>(file: &Path, parse: fn(&[u8]) -> io::Result<T>) -> anyhow::Result<T> {

@@ -1,5 +1,6 @@
 //! The flags by which every subcommand finds a node.
 
+use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -49,6 +50,21 @@ pub struct TlsFiles {
 }
 
 impl ConnectionArguments {
+    /// The options that were given, for a command that is printed as advice.
+    pub fn options(&self) -> impl Iterator<Item = (&'static str, &OsStr)> {
+        let tls = self.tls.as_ref();
+        let texts = [("--address", &self.address), ("--context", &self.context), ("--user", &self.user)];
+        let paths = [
+            ("--config", self.config.as_ref()),
+            ("--password-file", self.password_file.as_ref()),
+            ("--cacert", tls.and_then(|tls| tls.cacert.as_ref())),
+            ("--cert", tls.and_then(|tls| tls.cert.as_ref())),
+            ("--key", tls.and_then(|tls| tls.key.as_ref())),
+        ];
+        let texts = texts.into_iter().filter_map(|(name, text)| Some((name, OsStr::new(text.as_ref()?))));
+        texts.chain(paths.into_iter().filter_map(|(name, path)| Some((name, path?.as_os_str()))))
+    }
+
     /// The addresses from the flag or the environment. Empty if that is left to the configuration file or the default.
     ///
     /// # Errors

@@ -1,4 +1,22 @@
-//! Recognizes addresses that contain a password, so that no message repeats them.
+//! Reads password files, and recognizes addresses that contain a password, so that no message repeats one.
+
+use std::path::Path;
+
+use crate::text_file;
+
+/// Returns the first line of the file that a flag names.
+///
+/// # Errors
+/// The message does not name a missing file, because that name may be the password itself.
+pub fn read_file(flag: &str, file: &Path) -> Result<String, String> {
+    if file.try_exists().is_ok_and(|exists| !exists) {
+        return Err(format!(
+            "the file given with {flag} does not exist. Give the name of a file whose first line is the password"
+        ));
+    }
+    text_file::read_first_line(file)
+        .map_err(|error| format!("cannot read {flag} {}: {error}", file.display()))
+}
 
 /// Whether the text is a URL or a connection string with a login. Keys such as `user:ann@example.com` are not.
 pub fn is_in_url(text: &str) -> bool {

@@ -338,9 +338,33 @@ pub struct ArchiveStatus {
     pub problem: String,
     /// What needs a person, although points are stored. Empty if there is nothing.
     pub warning: String,
+    /// The time of the oldest point that can be restored. Absent if there is none, and before cluster version 12.
+    #[serde(default)]
+    pub restorable_from_ms: Option<u64>,
+    /// How long ago the archiver has compared the files of the last chain with a listing.
+    #[serde(default)]
+    pub unchecked_ms: u64,
+    /// What the archive has lost other than by retention, until an operator acknowledges it.
+    #[serde(default)]
+    pub lost: Option<LostPoints>,
+    /// The same for old chains that a lifecycle rule has deleted or moved to cold storage.
+    #[serde(default)]
+    pub aged_out: Option<LostPoints>,
+    /// Why the last archiver did not start. Empty if it did.
+    #[serde(default)]
+    pub start_problem: String,
 }
 
-/// `s3://backups/prod, complete up to 2027-01-02 09:41:00 UTC (4 s old)`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostPoints {
+    pub noticed_at_ms: u64,
+    /// The time of the base of the oldest chain that has lost any.
+    pub since_ms: u64,
+    /// Whether no earlier point is left.
+    pub is_total: bool,
+}
+
+/// `s3://backups/prod, complete up to 2027-01-02 09:41:00 UTC (4 s old), restorable from 2026-12-19 00:00:10 UTC`.
 impl std::fmt::Display for ArchiveStatus {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Some(at) = self.complete_at_ms else {
@@ -352,7 +376,9 @@ impl std::fmt::Display for ArchiveStatus {
             self.location,
             human::utc(at),
             human::duration(self.age_ms)
-        )
+        )?;
+        self.restorable_from_ms
+            .map_or(Ok(()), |from| write!(out, ", restorable from {} UTC", human::utc(from)))
     }
 }
 

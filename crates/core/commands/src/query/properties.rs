@@ -1,9 +1,9 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, LOGGED_MESSAGES, LONG_SCRIPTS, ORDERED_OUTBOX, OUTBOX,
-    POINTS, PREPARED_RESTORE, QUEUES, READ_INDEX, RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS,
-    WHOLE_TYPES,
+    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, JOINED_COLLECTIONS, LOGGED_MESSAGES, LONG_SCRIPTS,
+    ORDERED_OUTBOX, OUTBOX, POINTS, PREPARED_RESTORE, QUEUES, READ_INDEX, RESHARDING, SELECTION, STANDBY,
+    VALUES, WHOLE_REFUSALS, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
 
@@ -135,6 +135,7 @@ impl Query {
             // It waits too, or a promotion would not resume a stream that the follower is renaming.
             Self::Importing => Keyless, Database(None), Everywhere(Total::Keys), STANDBY, Planned, UNCOUNTED, Unknown;
             Self::PrepareRestore(key, _) => one(key), Named, Owner, PREPARED_RESTORE, Planned, UNCOUNTED, Unknown;
+            Self::ListEnd(key) | Self::ListHashes { key, .. } => one(key), Named, Owner, JOINED_COLLECTIONS, Planned, UNCOUNTED, Unknown;
             Self::Point(_) => Keyless, Named, Everywhere(Total::Sum), POINTS, Exempt, UNCOUNTED, Unknown;
             Self::KillScript | Self::IsBusy => Keyless, Named, Everywhere(Total::Sum), LONG_SCRIPTS, Exempt, UNCOUNTED, Unknown;
             Self::Published(_) => Keyless, Named, Everywhere(Total::Sum), LOGGED_MESSAGES, Exempt, UNCOUNTED, Unknown;
@@ -161,6 +162,8 @@ impl Query {
                 | Self::TimeToLive(_)
                 | Self::Dump(_)
                 | Self::PrepareRestore(..)
+                | Self::ListEnd(_)
+                | Self::ListHashes { .. }
                 | Self::KeyProperty(_)
                 | Self::Admission { .. }
                 | Self::PartAdmission { .. }

@@ -40,6 +40,7 @@ const OWN: &str = "Rivermark 0.3";
 const OWN_0_4: &str = "Rivermark 0.4";
 const OWN_0_5: &str = "Rivermark 0.5";
 const OWN_0_6: &str = "Rivermark 0.6";
+const OWN_0_7: &str = "Rivermark 0.7";
 
 const fn row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Stream, parse).flags(flags).also(AclCategories::STREAM)
@@ -267,6 +268,11 @@ const fn standby_row(name: &'static str, arity: i32, flags: CommandFlags, parse:
 }
 
 const XSTANDBY: &[CommandSpec] = &[
+    standby_row("xstandby|archived", 3, ADMIN, xstandby::archived).doc(
+        OWN_0_7,
+        "O(1)",
+        "Tells a standby whether its source has an archive.",
+    ),
     standby_row("xstandby|changes", -2, READONLY, xstandby::changes).doc(
         OWN_0_5,
         "O(N) for N shards and changes",

@@ -108,6 +108,7 @@ fn only_newer_commands_are_missing_from_the_fixture() {
             "xnack",
             "xrangebyscore",
             "xstandby",
+            "xstandby|archived",
             "xstandby|changes",
             "xstandby|commit",
             "xstandby|follow",

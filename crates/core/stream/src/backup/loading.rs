@@ -8,6 +8,7 @@ use rivermark_commands::varint::put_varint;
 use rivermark_types::{EntryId, KeyPosition, StreamKey};
 
 use super::outline::{Outline, totals};
+use crate::digest::Digest;
 use crate::snapshot::record::{GroupRecord, tag};
 use crate::snapshot::stream_restore::StreamRestore;
 use crate::snapshot::value_records::ValueRestore;
@@ -16,6 +17,7 @@ use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 use crate::stream::policy::PolicyHead;
 use crate::value::Value;
+use crate::value::member::Member;
 
 /// Validates the records of a stream or a value as a shard would, without keeping the entries of a stream.
 #[derive(Debug)]
@@ -106,11 +108,38 @@ pub fn skip_records(records: &Bytes, count: u64) -> Result<Bytes, DecodeError> {
 /// # Errors
 /// A record is malformed.
 pub fn drop_blocks_after(records: &Bytes, last: EntryId) -> Result<(Bytes, u64), DecodeError> {
+    retain(records, |kind, reader| Ok(kind != tag::BLOCK || EntryId::decode(reader)? <= last))
+}
+
+/// Identifies an item of a list.
+pub fn item_hash(item: &[u8]) -> u64 {
+    let mut digest = Digest::default();
+    digest.update(item);
+    digest.value()
+}
+
+/// Leaves out the items of a list for whose hashes `is_dropped` holds. Also returns how many records are left.
+///
+/// # Errors
+/// A record is malformed.
+pub fn drop_items(
+    records: &Bytes,
+    mut is_dropped: impl FnMut(u64) -> bool,
+) -> Result<(Bytes, u64), DecodeError> {
+    retain(records, |kind, reader| {
+        Ok(kind != tag::MEMBER || !is_dropped(item_hash(&Member::decode(reader)?.name)))
+    })
+}
+
+fn retain(
+    records: &Bytes,
+    mut is_kept: impl FnMut(u8, &mut Reader<'_>) -> Result<bool, DecodeError>,
+) -> Result<(Bytes, u64), DecodeError> {
     let mut out = Vec::new();
     let mut count = 0;
     for record in split_records(records).collect::<Result<Vec<_>, _>>()? {
         let mut reader = Reader::new(&record);
-        if reader.byte()? != tag::BLOCK || EntryId::decode(&mut reader)? <= last {
+        if is_kept(reader.byte()?, &mut reader)? {
             put_varint(&mut out, record.len() as u64);
             out.extend_from_slice(&record);
             count += 1;

@@ -1,6 +1,6 @@
 //! Loads a stream or a value from a backup, piece by piece.
 //!
-//! The machine keeps no state about a restore. Its progress follows from the stream itself.
+//! The progress of a restore follows from the stream itself.
 
 use bytes::Bytes;
 use rivermark_commands::command::Load;
@@ -99,6 +99,10 @@ fn load_value(
     if value.length() > 0 {
         change.keyspace.remove_with_dead_letters(&load.key);
         put(change, &load.key, value);
+        // The loads of a merge have no totals.
+        if load.totals.is_some() && kind != ValueType::String {
+            change.keyspace.merged.record_load(&load.key);
+        }
     }
     Ok(integer(held))
 }

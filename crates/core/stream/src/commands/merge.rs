@@ -1,5 +1,6 @@
 //! Puts a stream that was loaded from a backup in front of a live one. Live entries and policies stay as they are.
 
+mod collections;
 mod groups;
 
 use std::collections::BTreeSet;
@@ -24,14 +25,18 @@ use crate::value::Value;
 use crate::value::member::{Member, MemberRef, Text};
 
 pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcome> {
-    let result = match (change.keyspace.value(&merge.from).cloned(), change.keyspace.value(&merge.to)) {
-        (Some(saved), _) => merge_value(change, merge, saved),
-        (None, Some(_)) if change.keyspace.contains(&merge.from) => {
+    let saved = change.keyspace.value(&merge.from).cloned();
+    let result = match (merge.mode, saved, change.keyspace.value(&merge.to)) {
+        (MergeMode::Collection(options), saved, _) => collections::merge(change, merge, options, saved),
+        (_, Some(saved), _) => merge_value(change, merge, saved),
+        (_, None, Some(_)) if change.keyspace.contains(&merge.from) => {
             MergeResult::Refused(MergeRefusal::WrongType)
         }
-        (None, _) => merge_stream(change, merge)?,
+        (_, None, _) => merge_stream(change, merge)?,
     };
-    change.keyspace.remove_with_dead_letters(&merge.from);
+    if !matches!(result, MergeResult::PartlyJoined { .. }) {
+        change.keyspace.remove_with_dead_letters(&merge.from);
+    }
     let mut encoded = Vec::new();
     result.encode(&mut encoded);
     Ok(Outcome::Bytes(encoded.into()))
@@ -45,13 +50,7 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
     match change.keyspace.object(&merge.to) {
         Some(ObjectRef::Value(live)) if live.value_type() == saved.value_type() => {
             let is_equal = live.members_from(0).eq(saved.members_from(0));
-            let waiting: BTreeSet<_> = live.letters().map(|letter| letter.packed().clone()).collect();
-            for letter in saved
-                .letters()
-                .filter(|letter| merge.mode != MergeMode::DryRun && !waiting.contains(letter.packed()))
-            {
-                change.keyspace.change_value(&merge.to, |value| (value.keep_dead_letter(letter), false));
-            }
+            keep_dead_letters(change, merge, &saved);
             let joined = match (merge.mode, saved.value_type()) {
                 (MergeMode::Join, ValueType::List | ValueType::SortedSet) => {
                     Some(add_missing(change, merge, &saved))
@@ -65,12 +64,24 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
             }
         }
         Some(_) => MergeResult::Refused(MergeRefusal::WrongType),
-        None if merge.mode == MergeMode::DryRun => MergeResult::Created,
+        None if merge.mode.is_dry_run() => MergeResult::Created,
         None => {
+            if saved.value_type() != ValueType::String && !matches!(merge.mode, MergeMode::Collection(_)) {
+                change.keyspace.merged.record_load(&merge.to);
+            }
             saved.set_deadline(merge.deadline);
             put(change, &merge.to, saved);
             MergeResult::Created
         }
+    }
+}
+
+/// Gives the live value the waiting dead letters that it lacks.
+fn keep_dead_letters(change: &mut Change<'_>, merge: &Merge, saved: &Value) {
+    let Some(live) = change.keyspace.value(&merge.to).filter(|_| !merge.mode.is_dry_run()) else { return };
+    let waiting: BTreeSet<_> = live.letters().map(|letter| letter.packed().clone()).collect();
+    for letter in saved.letters().filter(|letter| !waiting.contains(letter.packed())) {
+        change.keyspace.change_value(&merge.to, |value| (value.keep_dead_letter(letter), false));
     }
 }
 

@@ -187,5 +187,6 @@ fn show(change: &mut Change<'_>, key: &StreamKey, object: Option<Object>) {
         change.effects.push(Effect::KeyRemoved(key.clone()));
     }
     change.keyspace.replace(key, object);
+    change.keyspace.merged.forget_flush(key.database());
     change.queues.holds_point = true;
 }

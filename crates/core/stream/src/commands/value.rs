@@ -7,6 +7,7 @@ mod string;
 use std::cell::Cell;
 
 use rivermark_commands::command::{ListWrite, SetCondition, StringWrite, ValueCommand, ValueWrite};
+use rivermark_commands::value::End;
 use rivermark_commands::{BlobResult, Outcome, Rejection, dead_letter};
 use rivermark_types::StreamKey;
 
@@ -86,6 +87,12 @@ fn change_collection(
         && !keyspace.is_scratch
     {
         keyspace.list_flows.record(key, lengths.get(), matches!(write, ListWrite::Pop(..)), *stamp);
+        match (write, lengths.get()) {
+            (ListWrite::Pop(end, _), _) => keyspace.list_ends.record_pop(key, *end),
+            (ListWrite::PushFront(_), (0, _)) => keyspace.list_ends.record_first_push(key, End::Front),
+            (ListWrite::PushBack(_), (0, _)) => keyspace.list_ends.record_first_push(key, End::Back),
+            _ => {}
+        }
     }
     let may_add_elements = write.properties().needs_memory;
     if write.value_type().has_blocking_pops() && may_add_elements && matches!(written, Ok((_, true))) {

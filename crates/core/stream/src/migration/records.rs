@@ -51,7 +51,9 @@ pub(crate) fn migration_records(
             image.keyspace.removed_keys.iter().map(|removed| Record::of(tag::IMAGE_REMOVED_KEYS, removed));
         let script_time =
             (image.script_time_us > 0).then(|| Record::of(tag::IMAGE_SCRIPT_TIME, &image.script_time_us));
-        once(head).chain(script_time).chain(removed).chain(letters).chain(streams)
+        let merged =
+            image.keyspace.merged.pages().map(|page| Record::of(tag::IMAGE_MERGED_COLLECTIONS, &page));
+        once(head).chain(script_time).chain(removed).chain(merged).chain(letters).chain(streams)
     }))
 }
 
@@ -96,6 +98,9 @@ impl MigrationRestore {
             (tag::IMAGE_SCRIPT_TIME, Some(image)) => image.script_time_us = u64::decode(&mut reader)?,
             (tag::IMAGE_REMOVED_KEYS, Some(image)) => {
                 image.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?)
+            }
+            (tag::IMAGE_MERGED_COLLECTIONS, Some(image)) => {
+                image.keyspace.merged.restore(WireValue::decode(&mut reader)?)
             }
             (tag::IMAGE_DEAD_LETTER, Some(image)) => {
                 let letter = HeldDeadLetter::new(Bytes::decode(&mut reader)?);

@@ -7,7 +7,7 @@ use rivermark_commands::query::Query;
 use rivermark_commands::table;
 use rivermark_types::KeyPosition;
 
-use super::{dump, keys, policy, size, value, xinfo, xpending, xrange, xrangebyscore, xread};
+use super::{dump, joins, keys, policy, size, value, xinfo, xpending, xrange, xrangebyscore, xread};
 use crate::keyspace::object::{ObjectRef, wrong_type};
 use crate::needs::access::Accesses;
 use crate::queries::integer;
@@ -108,6 +108,8 @@ table! {
         Query::Followers { .. } | Query::ReadIndex | Query::KillScript | Query::IsBusy | Query::Published(_) | Query::Point(_) =>
             Ok(Outcome::Nil), 0, ();
         Query::Changes { after, seen } => Ok(keys::changes(view, *after, *seen)), 0, ();
+        Query::ListEnd(key) => Ok(joins::list_end(view, key)), 0, ();
+        Query::ListHashes { key, from, skipped } => Ok(joins::list_hashes(view, key, *from, *skipped)), 0, ();
         Query::Importing => Ok(keys::importing(view)), 0, ();
         // Decoding a member takes far longer than copying its bytes into a reply.
         Query::PrepareRestore(_, payload) => Ok(dump::prepare_restore(view, payload)), 32 * payload.len(), ();

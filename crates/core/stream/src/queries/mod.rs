@@ -2,6 +2,7 @@
 
 mod answer;
 mod dump;
+mod joins;
 mod keys;
 mod policy;
 mod size;

@@ -14,6 +14,7 @@ use super::stream_records::snapshot_records;
 use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
+use crate::keyspace::merged::MergedCollections;
 use crate::keyspace::object::{ObjectRef, in_key_order};
 use crate::keyspace::value_key::ValueKey;
 use crate::keyspace::{RemovedKeys, TermTimes};
@@ -51,6 +52,7 @@ pub struct Snapshot {
     losses: Losses,
     terms: TermTimes,
     removed_keys: Option<RemovedKeys>,
+    merged: MergedCollections,
 }
 
 impl Machine {
@@ -79,6 +81,7 @@ impl Machine {
             losses: self.keyspace.losses.clone(),
             terms: self.keyspace.terms.clone(),
             removed_keys: self.keyspace.removed_keys.clone(),
+            merged: self.keyspace.merged.clone(),
         }
     }
 
@@ -152,6 +155,7 @@ impl Snapshot {
             .chain(self.queues.holds_point.then(|| Record::of(tag::HOLDS_POINT, &true)))
             .chain((!self.losses.is_empty()).then(|| Record::of(tag::LOSSES, &self.losses)))
             .chain(self.terms.latest().map(|_| Record::of(tag::TERMS, &self.terms)))
+            .chain(self.merged.pages().map(|page| Record::of(tag::MERGED_COLLECTIONS, &page)))
             .chain(keys)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)

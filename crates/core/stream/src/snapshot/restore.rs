@@ -166,6 +166,7 @@ impl SnapshotRestore {
             tag::SCRIPT_TIME => self.script_time_us = u64::decode(&mut reader)?,
             tag::PUBLISHED => self.published = u64::decode(&mut reader)?,
             tag::REMOVED_KEYS => self.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?),
+            tag::MERGED_COLLECTIONS => self.keyspace.merged.restore(WireValue::decode(&mut reader)?),
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
             tag::ROLE => self.queues.assigned = WireValue::decode(&mut reader)?,
             tag::HOLDS_POINT => self.queues.holds_point = bool::decode(&mut reader)?,
@@ -369,5 +370,12 @@ fn is_cross_shard(kind: u8) -> bool {
 }
 
 fn is_of_migration(kind: u8) -> bool {
-    matches!(kind, tag::MIGRATION..=tag::IMAGE_DEAD_LETTER | tag::IMAGE_REMOVED_KEYS | tag::IMAGE_SCRIPT_TIME)
+    matches!(
+        kind,
+        tag::MIGRATION
+            ..=tag::IMAGE_DEAD_LETTER
+                | tag::IMAGE_REMOVED_KEYS
+                | tag::IMAGE_SCRIPT_TIME
+                | tag::IMAGE_MERGED_COLLECTIONS
+    )
 }

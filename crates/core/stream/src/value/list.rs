@@ -56,6 +56,22 @@ impl List {
         self.insert(self.length(), item);
     }
 
+    pub(super) fn followed_by(&self, other: &Self) -> Self {
+        Self::Tree {
+            items: self.tree().followed_by(&other.tree()),
+            text_bytes: self.text_bytes() + other.text_bytes(),
+        }
+    }
+
+    fn tree(&self) -> ChunkMap<(), Text> {
+        match self {
+            Self::Packed(packed) => {
+                ChunkMap::from_sorted(packed.iter().map(|member| ((), member.name.to_text())))
+            }
+            Self::Tree { items, .. } => items.clone(),
+        }
+    }
+
     fn get(&self, &index: &i64) -> Answer {
         Ok(bulk_or_nil(self.at(self.position_of(index)).next()))
     }

@@ -8,6 +8,7 @@ mod delays;
 mod fairness;
 mod filters;
 mod guards;
+mod joining;
 mod leases;
 mod merging;
 mod order;

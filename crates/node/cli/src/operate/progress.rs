@@ -136,7 +136,11 @@ impl Progress {
         let aborted = before.into_iter().filter(|(id, (source, slots))| {
             status.migrations.iter().all(|migration| migration.id != *id) && slots_of(*source) == Some(slots)
         });
-        let cause = "cross-shard work, such as a large RENAME, has not finished in time";
+        let cause = if status.standby.is_some() {
+            "the follower has not finished its point in time. If it has stopped, start it again"
+        } else {
+            "cross-shard work, such as a large RENAME, has not finished in time"
+        };
         aborted
             .map(|(_, (source, _))| format!("the migration from shard {source} will be retried: {cause}"))
             .collect()

@@ -38,6 +38,7 @@ pub(super) fn assemble(
             unfinished_upgrade(topology),
             zones::hint(&nodes),
             copies::hint(&nodes, replication),
+            archive::hint(topology, &latest),
         ]
         .into_iter()
         .flatten()

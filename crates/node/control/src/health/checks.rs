@@ -32,7 +32,10 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     findings.extend(status.routers.iter().flat_map(|router| router.findings.clone()));
     findings.extend(status.has_unfinished_restore.then(unfinished_restore));
     findings.extend(status.standby.iter().flat_map(super::standby::findings));
-    findings.extend(status.archive.as_ref().and_then(super::archive::finding));
+    // A site that has become a standby cannot be archived until it is promoted again.
+    findings.extend(
+        status.archive.iter().filter(|_| status.standby.is_none()).flat_map(super::archive::findings),
+    );
     findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));
     findings.extend(redundancy::check_links(status));
     let versions: BTreeSet<&str> =

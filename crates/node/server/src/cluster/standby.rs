@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use rivermark_cluster::archive::ArchiveChange;
 use rivermark_cluster::standby::{CopyProgress, CopySource, KnownStandby, StandbyChange, StandbyRefusal};
 use rivermark_cluster::{self as metadata, Topology};
 use rivermark_commands::Rejection;
@@ -119,6 +120,9 @@ pub async fn execute(
             };
             change(cluster, StandbyChange::Report { follower, progress }).await.map(|()| Frame::OK)
         }
+        StandbyRequest::Archived(is_archived) => {
+            expect_archive(cluster, is_archived).await.map(|()| Frame::OK)
+        }
         StandbyRequest::Info => info(cluster).await,
         StandbyRequest::Promote { is_forced } => promote(cluster, shards, is_forced).await.map(time),
     }
@@ -136,6 +140,21 @@ fn note_standby(cluster: &ClusterHandle, request: &PointRequest, peer: IpAddr) {
             async move { drop(raft.propose_metadata(metadata::Command::NoteStandby(standby)).await) },
         );
     }
+}
+
+async fn expect_archive(cluster: &ClusterHandle, is_expected: bool) -> Result<(), ReplyError> {
+    let topology = cluster.current_topology().await?;
+    if !topology.standby().is_read_only() {
+        return Err(ReplyError::NotStandby);
+    }
+    // The follower repeats the request, so the standby learns it once its upgrade is finished.
+    if topology.version() >= versions::ARCHIVE_INVENTORY {
+        cluster
+            .change(metadata::Command::Archive(ArchiveChange::Expect { is_expected }))
+            .await?
+            .map_err(internal)?;
+    }
+    Ok(())
 }
 
 fn open_request<T: WireValue>(request: &Bytes) -> Result<T, ReplyError> {
@@ -251,6 +270,7 @@ async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {
         ("cursor", Frame::text(&progress.cursor)),
         ("point", number(progress.point)),
         ("copied-by-key", number(is_copied_by_key.into())),
+        ("archived", number(topology.expects_archive().into())),
     ]))
 }
 

@@ -1,38 +1,43 @@
 //! The loops of `rivermark backup --follow`. They share one thread.
 //!
-//! One stores a point at each interval. One writes the full copy of the next chain while the present chain goes on. One checks that the
-//! present chain's files are intact, and deletes old ones. One reports to the cluster, which admits only one archiver.
+//! One stores a point at each interval. One writes the full copy of the next chain while the present chain goes on. One reports to the
+//! cluster, which admits only one archiver. `checks.rs` has the loops that check the present chain, and `maintenance.rs` the one that
+//! lists the others and deletes old files. They share `state.rs`.
 
+mod checks;
 mod maintenance;
+mod state;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use rivermark_cluster::archive::Inventory;
 use rivermark_commands::point::PointError;
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_standby::messages::{Point, PointRequest};
+use rivermark_types::KeyPosition;
 use rivermark_types::limits::POINT_IDLE_MS_MAX;
-use rivermark_types::{KeyPosition, UnixMillis};
 use rivermark_wire::backup as wire;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use self::state::{Parent, State};
 use super::capture::Capture;
-use super::format::{BadFile, Defect, FullCopy, Header, Name, Part, Previous, Record, Sequence};
+use super::format::{BadFile, Defect, FullCopy, Header, Part, Previous, Record, Sequence};
 use super::full_copy::FullCopyWriter;
 use super::index::Index;
+use super::inventory::inventory_to_wire;
 use super::losses::losses_at;
 use super::output::{Conflict, Output, Records, compress};
-use super::retention::{ChainSize, needs_new_base};
+use super::retention::needs_new_base;
 use super::source::{Source, point_request};
 use super::store::Store;
-use super::timeline::{Entry, Timeline, chain_up_to};
+use super::timeline::{Entry, Timeline, sequence_of};
 use crate::clock::now;
 use crate::remote::is_permanent;
 
@@ -49,6 +54,10 @@ const FULL_COPY_RETRY_MAX: Duration = Duration::from_secs(300);
 const FAILURES_TOLERATED: u32 = 8;
 /// One may be lost in a failover.
 const LOST_DELTAS_MAX: u32 = 2;
+
+#[derive(Debug, thiserror::Error)]
+#[error("another archiver is writing to {0}, and a cluster has only one: stop that one first")]
+pub(super) struct OtherArchiver(String);
 
 #[derive(Clone, Debug)]
 pub(super) struct Options {
@@ -77,84 +86,8 @@ pub(super) struct Archiver<'a, S> {
     /// Wakes the loop of points.
     full_copy_written: Notify,
     /// Wakes the loop of reports.
-    first_point_stored: Notify,
-}
-
-#[derive(Default)]
-struct State {
-    /// `None` while there is none that can be continued.
-    chain: Option<OpenChain>,
-    /// The number of the last chain that has a point.
-    last_chain: u32,
-    /// The last point in the archive that can be read, and the time of the last point that equalled it.
-    last: Option<(Header, UnixMillis)>,
-    /// When a point is to be stored even if nothing has changed. `None` for the next one.
-    must_store_at: Option<Instant>,
-    /// What the next chain begins with, once it is written.
-    next_base: Option<Parent>,
-    /// The time up to which the archive is complete, on the cluster's clock and on this one.
-    complete_at: Option<(UnixMillis, Instant)>,
-    point_problem: String,
-    full_copy_problem: String,
-    maintenance_problem: String,
-}
-
-struct OpenChain {
-    next: Parent,
-    began_at: UnixMillis,
-    size: ChainSize,
-    files: BTreeMap<Name, Part>,
-    /// How many attempts at the next delta have lost their points after they had written files.
-    lost_deltas: u32,
-}
-
-/// What a point builds on.
-#[derive(Clone)]
-struct Parent {
-    /// That of the new point.
-    sequence: Sequence,
-    full_copy: Rc<FullCopy>,
-    /// 0 if the full copy is from several points.
-    point: u64,
-}
-
-impl State {
-    /// A base ends the present chain. A delta of a chain that was given up meanwhile does not bring it back.
-    fn add(&mut self, header: &Header) {
-        if let Some(full_copy) = &header.full_copy {
-            let next = Parent {
-                sequence: header.sequence,
-                full_copy: Rc::new(full_copy.clone()),
-                point: header.point,
-            };
-            let size = ChainSize {
-                full_copy_bytes: full_copy.parts.iter().map(|part| part.bytes).sum(),
-                ..ChainSize::default()
-            };
-            self.chain =
-                Some(OpenChain { next, began_at: header.time, size, files: BTreeMap::new(), lost_deltas: 0 });
-        }
-        if let Some(chain) = &mut self.chain {
-            chain.next.sequence = header.sequence.next();
-            chain.next.point = header.point;
-            chain.lost_deltas = 0;
-            chain.files.extend(header.files());
-            chain.size.deltas += 1;
-            chain.size.delta_bytes +=
-                header.parts.iter().map(|part| part.bytes).sum::<u64>() + header.body.bytes;
-            chain.size.has_edits |= header.has_edits;
-            chain.size.age_ms = header.time.since_ms(chain.began_at);
-        }
-        self.last_chain = self.last_chain.max(header.sequence.chain);
-        self.last = Some((header.clone(), header.time));
-    }
-
-    /// Whether storing a point without records would tell a restore nothing.
-    fn is_redundant(&self, header: &Header) -> bool {
-        header.compared.is_empty()
-            && self.last.as_ref().is_some_and(|(last, _)| header.flushed_since(last).is_empty())
-            && self.must_store_at.is_some_and(|at| Instant::now() < at)
-    }
+    has_news: Notify,
+    report_accepted: Notify,
 }
 
 impl<'a, S: Source> Archiver<'a, S> {
@@ -168,7 +101,8 @@ impl<'a, S: Source> Archiver<'a, S> {
             state: RefCell::default(),
             chain_changed: Notify::new(),
             full_copy_written: Notify::new(),
-            first_point_stored: Notify::new(),
+            has_news: Notify::new(),
+            report_accepted: Notify::new(),
         };
         // An archive that cannot be continued must be refused before the cluster records it.
         archiver.read_last_chain().await?;
@@ -176,10 +110,7 @@ impl<'a, S: Source> Archiver<'a, S> {
             say!("another archiver was writing to {}: waiting to see whether it still does", other.location);
             sleep(archiver.options.takeover_after).await;
             if let Some(other) = archiver.register(Some(other.reported_at_ms)).await? {
-                bail!(
-                    "another archiver is writing to {}, and a cluster has only one: stop that one first",
-                    other.location
-                );
+                bail!(OtherArchiver(other.location));
             }
         }
         // The archiver before this one may have stored a point until the registration.
@@ -194,12 +125,15 @@ impl<'a, S: Source> Archiver<'a, S> {
             result = Box::pin(self.report_forever()) => result,
             result = Box::pin(self.store_points()) => result,
             never = Box::pin(self.write_full_copies()) => match never {},
+            never = Box::pin(self.check_sizes_forever()) => match never {},
+            never = Box::pin(self.scrub_forever()) => match never {},
             never = Box::pin(self.maintain_forever()) => match never {},
         }
     }
 
     /// Lets the next archiver begin at once.
     pub async fn stop(&self) {
+        self.state.borrow_mut().inventory_changes += 1;
         // If this fails, the next one waits a few seconds.
         let _ = self.source.report(wire::ArchiveReport { is_last: true, ..self.report() }).await;
     }
@@ -232,18 +166,29 @@ impl<'a, S: Source> Archiver<'a, S> {
     }
 
     async fn load(&self) -> anyhow::Result<()> {
+        let began = Instant::now();
         let entries = self.read_last_chain().await?;
+        let reserved = self.output.with_store(last_reserved_chain).await?;
         let mut state = self.state.borrow_mut();
-        state.chain = None;
+        state.close_chain();
         state.must_store_at = None;
-        state.last = entries.iter().flatten().next_back().map(|last| (last.clone(), last.time));
-        match entries.len().checked_sub(1).map(|index| chain_up_to(&entries, index)) {
-            Some(Ok(chain)) => chain.into_iter().for_each(|header| state.add(header)),
-            Some(Err(bad)) => {
-                say_err!("warning: {bad}, so a new chain begins");
-                state.last_chain = bad.name.sequence.chain;
+        state.checked_at = Some(began);
+        let last_chain = entries.last().map(|entry| sequence_of(entry).chain);
+        for entry in entries.iter().filter(|entry| Some(sequence_of(entry).chain) == last_chain) {
+            match entry {
+                Ok(header) => state.add(header),
+                Err(bad) => {
+                    state.note_bad_file(*bad);
+                    state.last_chain = bad.name.sequence.chain;
+                    break;
+                }
             }
-            None => {}
+        }
+        state.last = entries.iter().flatten().next_back().map(|last| (last.clone(), last.time));
+        if let Some(reserved) = reserved {
+            say!("the store may ignore conditional writes, so a new chain begins");
+            state.close_chain();
+            state.last_chain = state.last_chain.max(reserved);
         }
         let next_base = Sequence::base_of(state.last_chain + 1);
         state.next_base.take_if(|base| base.sequence != next_base);
@@ -270,29 +215,40 @@ impl<'a, S: Source> Archiver<'a, S> {
     fn report(&self) -> wire::ArchiveReport {
         let state = self.state.borrow();
         let of_store = self.output.problem.borrow();
+        let broken = state
+            .broken_by
+            .map(|bad| format!("{bad}, so the latest point cannot be restored until a new base is stored"));
+        let broken = broken.unwrap_or_default();
         let first = |texts: &[&String]| {
             texts.iter().find(|text| !text.is_empty()).map(ToString::to_string).unwrap_or_default()
         };
+        let warning = first(&[
+            &state.full_copy_problem,
+            &broken,
+            &state.check_problem,
+            &state.scrub_problem,
+            &state.maintenance_problem,
+        ]);
+        let has_news = state.is_listed && state.inventory_changes > state.reported_changes;
+        let inventory =
+            || Inventory::new(state.chains.values().copied().collect(), self.options.keep_days.is_some());
         wire::ArchiveReport {
             archiver: self.id,
             location: self.options.location.clone(),
             interval_ms: self.options.interval.as_millis() as u64,
             complete_at_ms: state.complete_at.map(|(time, _)| time.get()),
             lag_ms: state.complete_at.map_or(0, |(_, at)| at.elapsed().as_millis() as u64),
-            problem: first(&[
-                &of_store,
-                &state.point_problem,
-                &state.full_copy_problem,
-                &state.maintenance_problem,
-            ]),
-            warning: first(&[&state.full_copy_problem, &state.maintenance_problem]),
+            problem: first(&[&of_store, &state.point_problem, &warning]),
+            warning,
+            inventory: has_news.then(inventory).map(inventory_to_wire),
+            unchecked_ms: state.checked_at.map_or(0, |at| at.elapsed().as_millis() as u64),
             ..Default::default()
         }
     }
 
     async fn report_forever(&self) -> anyhow::Result<Infallible> {
         loop {
-            let _ = timeout(REPORT_INTERVAL, self.first_point_stored.notified()).await;
+            let _ = timeout(REPORT_INTERVAL, self.has_news.notified()).await;
             // Points are stored even while the metadata shard is down.
             while let Err(status) = self.report_once().await? {
                 sleep(if is_permanent(&status) { REPORT_INTERVAL } else { FIRST_RETRY_AFTER }).await;
@@ -301,9 +257,15 @@ impl<'a, S: Source> Archiver<'a, S> {
     }
 
     async fn report_once(&self) -> anyhow::Result<Result<(), tonic::Status>> {
+        let changes = self.state.borrow().inventory_changes;
         match self.source.report(self.report()).await {
             Ok(Some(other)) => bail!("another archiver has taken over, and is writing to {}", other.location),
-            result => Ok(result.map(drop)),
+            Ok(None) => {
+                self.state.borrow_mut().reported_changes = changes;
+                self.report_accepted.notify_waiters();
+                Ok(Ok(()))
+            }
+            Err(status) => Ok(Err(status)),
         }
     }
 
@@ -363,11 +325,11 @@ impl<'a, S: Source> Archiver<'a, S> {
         }
         let mut state = self.state.borrow_mut();
         if let Some(bad) = error.downcast_ref::<BadFile>() {
-            say_err!("warning: {bad}, so a new chain begins");
             if parent.sequence.is_base() {
+                say_err!("warning: {bad}, so a new chain begins");
                 state.next_base = None;
             } else {
-                state.chain = None;
+                state.note_bad_file(*bad);
             }
             self.chain_changed.notify_one();
         } else if failures > FAILURES_TOLERATED {
@@ -406,7 +368,7 @@ impl<'a, S: Source> Archiver<'a, S> {
         let mut state = self.state.borrow_mut();
         if state.chain.is_some() && state.complete_at.replace((point.time, asked_at)).is_none() {
             say!("the archive is complete up to {} UTC", human::utc(point.time.get()));
-            self.first_point_stored.notify_one();
+            self.has_news.notify_one();
         }
         Ok(())
     }
@@ -569,6 +531,15 @@ impl<'a, S: Source> Archiver<'a, S> {
             }
         }
     }
+}
+
+/// If the store replaces files, a late write of an earlier archiver could replace one of this archiver's. Returns the last chain for
+/// which such a write may be on its way, or `None` if the store refuses it.
+fn last_reserved_chain(store: &dyn Store) -> anyhow::Result<Option<u32>> {
+    let index = Index::list(store)?;
+    let Some(last) = index.0.keys().next_back().map(|name| name.sequence.chain) else { return Ok(None) };
+    let smallest = index.files_of(last).min_by_key(|name| index.0[name]).expect("the chain has a file");
+    Ok((!store.refuses_overwrites(&smallest.to_string(), index.0[&smallest])).then_some(last + 1))
 }
 
 fn backoff(failures: u32, max: Duration) -> Duration {

@@ -1,4 +1,4 @@
-//! `backup --follow`, `--list`, `--verify` and `--forget-archive`.
+//! `backup --follow`, `--list`, `--verify`, `--acknowledge-archive-loss` and `--forget-archive`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,10 +9,11 @@ use rivermark_cluster::archive::ArchiveChange;
 use rivermark_commands::point::KeySummary;
 use rivermark_output::{human, say};
 use rivermark_raft::check_upgrade_window;
+use rivermark_types::versions;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::archiver::{Archiver, Options};
-use super::format::{Header, Record};
+use super::archiver::{Archiver, Options, OtherArchiver};
+use super::format::{Defect, Header, Record};
 use super::index::{Index, read_body, read_part};
 use super::reader::Archive;
 use super::replay::Edits;
@@ -22,7 +23,7 @@ use super::store::{self, Store};
 use super::timeline::{Entry, restorable, sequence_of};
 use crate::arguments::{BackupArguments, ClusterArguments, KeepDays};
 use crate::chain::Chain;
-use crate::remote::{ConnectFuture, RemoteCluster};
+use crate::remote::{Connect, ConnectFuture, RemoteCluster};
 use crate::report::counted;
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
@@ -35,9 +36,43 @@ const TAKEOVER_AFTER: Duration = Duration::from_secs(7);
 pub(crate) async fn follow(
     path: &Path,
     arguments: &BackupArguments,
-    connecting: ConnectFuture<'_>,
+    connect: Connect<'_>,
 ) -> anyhow::Result<()> {
-    let source = RemoteSource::new(RemoteCluster::connect(connecting, &arguments.cluster).await?);
+    let source = RemoteSource::new(RemoteCluster::connect(connect(), &arguments.cluster).await?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut signalled = async || {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+    let started = tokio::select! {
+        started = Box::pin(start(&source, path, arguments)) => started,
+        () = signalled() => exit(),
+    };
+    let archiver = match started {
+        Ok(archiver) => archiver,
+        Err(error) => {
+            if !error.is::<OtherArchiver>() {
+                source.report_failed_start(store::name_of(path), format!("{error:#}")).await;
+            }
+            return Err(error);
+        }
+    };
+    tokio::select! {
+        result = Box::pin(archiver.run()) => match result? {},
+        never = Box::pin(source.reconnect_after_failures(connect)) => match never {},
+        () = signalled() => archiver.stop().await,
+    }
+    exit()
+}
+
+async fn start<'a>(
+    source: &'a RemoteSource,
+    path: &Path,
+    arguments: &BackupArguments,
+) -> anyhow::Result<Archiver<'a, RemoteSource>> {
     let is_created = store::create_directory(path)?;
     let (store, location) = store::open(path)?;
     let interval = arguments.every.unwrap_or(INTERVAL_DEFAULT);
@@ -50,29 +85,14 @@ pub(crate) async fn follow(
         takeover_after: TAKEOVER_AFTER,
         registration_timeout: Duration::from_secs(arguments.cluster.wait_seconds),
     };
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut signalled = async || {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    };
-    let started = tokio::select! {
-        started = Box::pin(Archiver::start(&source, store, options)) => started,
-        () = signalled() => exit(),
-    };
-    if started.is_err() && is_created {
+    let started = Archiver::start(source, store, options).await;
+    if started.is_ok() {
+        say!("archiving to {location} every {}", human::exact_duration(interval.as_millis() as u64));
+    } else if is_created {
         // This fails if another archiver has written to it meanwhile.
         let _ = std::fs::remove_dir(path);
     }
-    let archiver = started?;
-    say!("archiving to {location} every {}", human::exact_duration(interval.as_millis() as u64));
-    tokio::select! {
-        result = Box::pin(archiver.run()) => match result? {},
-        () = signalled() => archiver.stop().await,
-    }
-    exit()
+    started
 }
 
 fn exit() -> ! {
@@ -91,6 +111,20 @@ pub(crate) async fn forget(
     say!(
         "the cluster reports no archive any more, unless an archiver is running or starts. The archive's files remain"
     );
+    Ok(())
+}
+
+pub(crate) async fn acknowledge_loss(
+    arguments: &ClusterArguments,
+    connecting: ConnectFuture<'_>,
+) -> anyhow::Result<()> {
+    let remote = RemoteCluster::connect(connecting, arguments).await?;
+    check_upgrade_window(&remote.topology).map_err(anyhow::Error::msg)?;
+    // A cluster of an earlier version reports no loss.
+    if remote.topology.version() >= versions::ARCHIVE_INVENTORY {
+        remote.propose(&Command::Archive(ArchiveChange::AcknowledgeLoss)).await?;
+    }
+    say!("the cluster no longer reports the points that its archive has lost so far");
     Ok(())
 }
 
@@ -133,7 +167,7 @@ pub(crate) fn verify(location: &Path) -> anyhow::Result<Chain> {
         })?;
     }
     print_entries(&archive, entries)?;
-    latest.context("the archive has no point")
+    latest.context("the latest point of the archive cannot be read")
 }
 
 pub(super) fn read_all(store: &dyn Store, header: &Header) -> anyhow::Result<()> {
@@ -146,7 +180,7 @@ pub(super) fn read_all(store: &dyn Store, header: &Header) -> anyhow::Result<()>
     read_body(store, header).map(drop)
 }
 
-/// Fails if a file is bad.
+/// Fails if a file is missing or damaged.
 fn print_entries(archive: &Archive, mut entries: Vec<Entry>) -> anyhow::Result<()> {
     if entries.iter().any(Result::is_err) {
         // The archiver may have deleted old points while they were read.
@@ -157,7 +191,8 @@ fn print_entries(archive: &Archive, mut entries: Vec<Entry>) -> anyhow::Result<(
     for line in describe(&entries) {
         say!("{line}");
     }
-    match entries.iter().filter(|entry| entry.is_err()).count() as u64 {
+    let is_bad = |entry: &&Entry| entry.as_ref().is_err_and(|bad| bad.defect != Defect::Cold);
+    match entries.iter().filter(is_bad).count() as u64 {
         0 => Ok(()),
         bad => bail!(
             "{} has {}. Put back intact copies if you have them. If the last chain is affected, move its damaged files away: the \

@@ -158,6 +158,8 @@ pub(super) enum Defect {
     Foreign,
     #[error("was written by a later release, which is needed to use it")]
     TooNew,
+    #[error("is in cold storage, from which it must be retrieved first")]
+    Cold,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -218,6 +220,11 @@ impl Header {
         self.all_parts()
             .map(|part| (part.name_in(self.sequence), part))
             .chain([(self.sequence.file(), self.body)])
+    }
+
+    /// The size of the point's own file.
+    pub fn file_bytes(&self) -> u64 {
+        self.encode_with(&[]).len() as u64 + self.body.bytes
     }
 
     /// The size of the point's data, without the header.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rand::seq::IndexedRandom;
 use rivermark_commands::point::{KeyRange, KeySummary, Page, ReadRequest, ReadTask, Selection};
 use rivermark_raft::AdminClient;
 use rivermark_standby::messages::{Point, PointRequest};
@@ -22,6 +23,7 @@ use tonic::Status;
 
 use super::archiver::{Archiver, Options};
 use super::capture::request;
+use super::format::Header;
 use super::index::Index;
 use super::replay::Edits;
 use super::source::{Metadata, RemoteSource, Source};
@@ -34,10 +36,11 @@ pub(super) struct MemoryStore {
     pub files: Mutex<BTreeMap<String, Bytes>>,
     /// One creation in so many fails, before or after it has taken effect.
     pub fails_one_in: Option<u32>,
+    pub ignores_conditions: bool,
 }
 
 impl Store for MemoryStore {
-    fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
+    fn list(&self, _: Option<&str>) -> anyhow::Result<Vec<(String, u64)>> {
         Ok(self.files.lock().iter().map(|(name, contents)| (name.clone(), contents.len() as u64)).collect())
     }
 
@@ -52,11 +55,15 @@ impl Store for MemoryStore {
     fn create(&self, name: &str, contents: &Bytes) -> anyhow::Result<()> {
         let fails = || self.fails_one_in.is_some_and(|count| rand::random_ratio(1, 2 * count));
         let mut files = self.files.lock();
-        ensure!(!files.contains_key(name), "the file exists");
+        ensure!(self.ignores_conditions || !files.contains_key(name), "the file exists");
         ensure!(!fails(), "the request was lost");
         files.insert(name.to_owned(), contents.clone());
         ensure!(!fails(), "the response was lost");
         Ok(())
+    }
+
+    fn refuses_overwrites(&self, _: &str, _: u64) -> bool {
+        !self.ignores_conditions
     }
 
     fn delete(&self, name: &str) -> anyhow::Result<()> {
@@ -107,7 +114,11 @@ pub struct ArchivedPoint {
 impl Default for InMemoryArchive {
     fn default() -> Self {
         Self {
-            store: Arc::new(MemoryStore { fails_one_in: Some(20), ..MemoryStore::default() }),
+            store: Arc::new(MemoryStore {
+                fails_one_in: Some(20),
+                ignores_conditions: rand::random_ratio(1, 4),
+                ..MemoryStore::default()
+            }),
             observed: RefCell::default(),
         }
     }
@@ -141,6 +152,33 @@ impl InMemoryArchive {
 
     pub fn point_count(&self) -> usize {
         Index::list(&*self.store).map_or(0, |index| index.points().count())
+    }
+
+    /// Removes or truncates a file that the latest point needs, and returns its name. The archive must have a point.
+    pub fn damage(&self) -> String {
+        let latest = self.latest_chain().expect("the archive is intact");
+        let names = Vec::from_iter(latest.iter().flat_map(Header::files).map(|(name, _)| name.to_string()));
+        let name = names.choose(&mut rand::rng()).expect("a point has a file").clone();
+        let mut files = self.store.files.lock();
+        let contents = files.remove(&name).expect("the file exists");
+        if rand::random() {
+            files.insert(name.clone(), contents.slice(..rand::random_range(0..contents.len())));
+        }
+        name
+    }
+
+    /// Restores the latest point.
+    ///
+    /// # Errors
+    /// That is not possible.
+    pub fn check_latest(&self) -> anyhow::Result<()> {
+        Edits::read(&*self.store, &Vec::from_iter(&self.latest_chain()?), &|_| true)?.apply(|_, _| Ok(()))
+    }
+
+    fn latest_chain(&self) -> anyhow::Result<Vec<Header>> {
+        let entries = Timeline::whole(&*self.store, &Index::list(&*self.store)?, UnixMillis::default())?;
+        let last = entries.len().checked_sub(1).context("the archive has no point")?;
+        Ok(chain_up_to(&entries, last)?.into_iter().cloned().collect())
     }
 
     /// Copies the files of the archive to a new directory, which is deleted with the result.

@@ -10,6 +10,7 @@ use rivermark_commands::codec::WireValue;
 
 use super::format::{BadFile, Defect, Header, Name, Part, Record, Sequence};
 use super::store::Store;
+use crate::bucket::is_cold;
 
 /// Most points are smaller than this, so one request reads the header and checks the body.
 const FIRST_READ_BYTES: u64 = 16 << 10;
@@ -22,7 +23,16 @@ pub(super) struct Index(pub BTreeMap<Name, u64>);
 
 impl Index {
     pub fn list(store: &dyn Store) -> anyhow::Result<Self> {
-        let files = store.list().context("cannot list the files")?.into_iter();
+        Self::list_after(store, None)
+    }
+
+    /// Lists the files of a chain and of later ones.
+    pub fn list_from(store: &dyn Store, chain: u32) -> anyhow::Result<Self> {
+        Self::list_after(store, Some(&format!("{chain:08}")))
+    }
+
+    fn list_after(store: &dyn Store, after: Option<&str>) -> anyhow::Result<Self> {
+        let files = store.list(after).context("cannot list the files")?.into_iter();
         Ok(Self(files.filter_map(|(name, bytes)| Some((Name::parse(&name)?, bytes))).collect()))
     }
 
@@ -43,6 +53,18 @@ impl Index {
         self.0
             .range(Sequence::base_of(chain).file()..Sequence::base_of(chain + 1).file())
             .map(|(name, _)| *name)
+    }
+
+    pub fn points_of(&self, chain: u32) -> impl Iterator<Item = Sequence> {
+        self.files_of(chain).filter(|name| name.part.is_none()).map(|name| name.sequence)
+    }
+
+    /// The size of a chain, without the parts of a point that was never stored.
+    pub fn bytes_of(&self, chain: u32) -> u64 {
+        self.files_of(chain)
+            .filter(|name| self.0.contains_key(&name.sequence.file()))
+            .map(|name| self.0[&name])
+            .sum()
     }
 
     /// The last chain before this one that has a point.
@@ -69,14 +91,6 @@ impl Index {
         Ok(headers)
     }
 
-    /// Verifies the checksums of a file, which has this part or body.
-    pub fn check(&self, store: &dyn Store, name: Name, part: Part) -> anyhow::Result<()> {
-        let file = read(store, name, self.0.get(&name).map_or(1, |bytes| bytes + 1))?;
-        let contents =
-            if name.part.is_some() { Ok(file) } else { Header::decode_from(&file).map(|(_, body)| body) };
-        Ok(contents.and_then(|contents| part.check(&contents)).map_err(|defect| BadFile { name, defect })?)
-    }
-
     fn header(&self, store: &dyn Store, sequence: Sequence) -> anyhow::Result<Header> {
         let name = sequence.file();
         let bad = |defect| BadFile { name, defect };
@@ -99,8 +113,20 @@ impl Index {
             let size = self.0.get(&name).ok_or(Defect::Missing);
             size.and_then(|size| part.check_size(*size)).map_err(|defect| BadFile { name, defect })?;
         }
+        // A lifecycle rule moves only large files, so it may leave the base's own file in place.
+        if let Some(part) = header.all_parts().max_by_key(|part| part.bytes).filter(|_| sequence.is_base()) {
+            read(store, part.name_in(sequence), 1)?;
+        }
         Ok(header)
     }
+}
+
+/// Verifies the checksums of a file of this size, which has this part or body.
+pub(super) fn check_contents(store: &dyn Store, name: Name, bytes: u64, part: Part) -> anyhow::Result<()> {
+    let file = read(store, name, bytes + 1)?;
+    let contents =
+        if name.part.is_some() { Ok(file) } else { Header::decode_from(&file).map(|(_, body)| body) };
+    Ok(contents.and_then(|contents| part.check(&contents)).map_err(|defect| BadFile { name, defect })?)
 }
 
 pub(super) fn read_part<T: WireValue>(
@@ -114,14 +140,17 @@ pub(super) fn read_part<T: WireValue>(
 
 pub(super) fn read_body(store: &dyn Store, header: &Header) -> anyhow::Result<Vec<Record>> {
     let name = header.sequence.file();
-    let file = read(store, name, header.encode_with(&[]).len() as u64 + header.body.bytes)?;
+    let file = read(store, name, header.file_bytes())?;
     let records = Header::decode_from(&file).and_then(|(_, body)| header.body.unpack(&body));
     Ok(records.map_err(|defect| BadFile { name, defect })?)
 }
 
 fn read(store: &dyn Store, name: Name, bytes_max: u64) -> anyhow::Result<Bytes> {
-    let bytes = store.read(&name.to_string(), bytes_max).with_context(|| format!("cannot read {name}"))?;
-    Ok(bytes.ok_or(BadFile { name, defect: Defect::Missing })?)
+    match store.read(&name.to_string(), bytes_max) {
+        Ok(bytes) => Ok(bytes.ok_or(BadFile { name, defect: Defect::Missing })?),
+        Err(error) if is_cold(&error) => Err(BadFile { name, defect: Defect::Cold }.into()),
+        Err(error) => Err(error.context(format!("cannot read {name}"))),
+    }
 }
 
 /// Uses a thread for each item, except in a simulation.

@@ -3,7 +3,7 @@
 use rivermark_output::human;
 use rivermark_types::UnixMillis;
 
-use super::format::Header;
+use super::format::{Defect, Header};
 use super::timeline::{Entry, restorable};
 
 /// A longer time without a point is a gap.
@@ -15,9 +15,15 @@ pub(super) fn describe(entries: &[Entry]) -> Vec<String> {
     let mut lines = Vec::new();
     let mut run: Vec<&Header> = Vec::new();
     let mut earlier = None;
+    let mut cold_chain = None;
     for (entry, point) in entries.iter().zip(restorable(entries)) {
         let event = match entry {
             Ok(header) => earlier.replace(header).and_then(|earlier| event_between(earlier, header)),
+            Err(bad) if bad.defect == Defect::Cold => {
+                let chain = bad.name.sequence.chain;
+                (cold_chain.replace(chain) != Some(chain))
+                    .then(|| format!("chain {chain} is left out, because {bad}"))
+            }
             Err(bad) => {
                 Some(format!("{bad}, so the rest of chain {} cannot be restored", bad.name.sequence.chain))
             }
@@ -67,6 +73,6 @@ fn describe_run(run: &[&Header]) -> Option<String> {
 }
 
 /// As `--at` takes it.
-pub(super) fn exact(time: UnixMillis) -> String {
+pub(crate) fn exact(time: UnixMillis) -> String {
     format!("{}.{:03}Z", human::utc(time.get()).replace(' ', "T"), time.get() % 1000)
 }

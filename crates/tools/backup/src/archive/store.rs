@@ -8,30 +8,40 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
+use rivermark_types::UnixMillis;
 
 use crate::bucket::{Prefix, is_url};
 use crate::destination::Destination;
 
 pub(super) trait Store: Send + Sync {
-    /// The names and sizes of all files.
-    fn list(&self) -> anyhow::Result<Vec<(String, u64)>>;
+    /// The names and sizes of all files, or at least of those whose names sort after this text.
+    fn list(&self, after: Option<&str>) -> anyhow::Result<Vec<(String, u64)>>;
 
     /// The first bytes of a file. `None` if it does not exist.
     fn read(&self, name: &str, bytes_max: u64) -> anyhow::Result<Option<Bytes>>;
 
-    /// The file appears only when it is complete and durable, and never replaces another. It may exist even after an error.
+    /// The file appears only when it is complete and durable. It may exist even after an error.
     fn create(&self, name: &str, contents: &Bytes) -> anyhow::Result<()>;
+
+    /// Whether `create` is known never to replace a file. To find that out, it may write this file, of this size, again.
+    fn refuses_overwrites(&self, _name: &str, _bytes: u64) -> bool {
+        true
+    }
 
     /// Succeeds if the file does not exist.
     fn delete(&self, name: &str) -> anyhow::Result<()>;
+
+    /// For a file that cannot be read. `None` if the store does not say.
+    fn written_at(&self, _name: &str) -> Option<UnixMillis> {
+        None
+    }
 }
 
 /// Returns the store, and one name for it however the location was written.
 pub(super) fn open(location: &Path) -> anyhow::Result<(Arc<dyn Store>, String)> {
-    let name = |path: &Path| path.display().to_string().trim_end_matches('/').to_owned();
     if is_url(location) {
         let prefix = Prefix::at(location).with_context(|| format!("cannot use {}", location.display()))?;
-        return Ok((Arc::new(prefix), name(location)));
+        return Ok((Arc::new(prefix), name_of(location)));
     }
     ensure_is_path(location)?;
     let path = location.canonicalize().with_context(|| format!("cannot use {}", location.display()))?;
@@ -40,8 +50,12 @@ pub(super) fn open(location: &Path) -> anyhow::Result<(Arc<dyn Store>, String)> 
         "{} is a file, and an archive is a directory or s3://BUCKET/PREFIX",
         location.display()
     );
-    let name = name(&path);
+    let name = name_of(&path);
     Ok((Arc::new(Directory(path)), name))
+}
+
+pub(super) fn name_of(location: &Path) -> String {
+    location.display().to_string().trim_end_matches('/').to_owned()
 }
 
 /// Returns whether there was anything to create.
@@ -71,12 +85,16 @@ fn ensure_is_path(location: &Path) -> anyhow::Result<()> {
 struct Directory(PathBuf);
 
 impl Store for Directory {
-    fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
+    fn list(&self, after: Option<&str>) -> anyhow::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
-        for entry in fs::read_dir(&self.0)? {
+        // A directory that is gone has lost its files, and the next write says what to do.
+        for entry in unless_missing(fs::read_dir(&self.0))?.into_iter().flatten() {
             let entry = entry?;
-            if let Some(metadata) = unless_missing(entry.path().metadata())? {
-                files.push((entry.file_name().to_string_lossy().into_owned(), metadata.len()));
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if Some(name.as_str()) > after
+                && let Some(metadata) = unless_missing(entry.path().metadata())?
+            {
+                files.push((name, metadata.len()));
             }
         }
         Ok(files)
@@ -115,8 +133,8 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 impl Store for Prefix {
-    fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
-        Self::list(self)
+    fn list(&self, after: Option<&str>) -> anyhow::Result<Vec<(String, u64)>> {
+        Self::list(self, after)
     }
 
     fn read(&self, name: &str, bytes_max: u64) -> anyhow::Result<Option<Bytes>> {
@@ -129,5 +147,13 @@ impl Store for Prefix {
 
     fn delete(&self, name: &str) -> anyhow::Result<()> {
         Self::delete(self, name)
+    }
+
+    fn refuses_overwrites(&self, name: &str, bytes: u64) -> bool {
+        Self::refuses_overwrites(self, name, bytes)
+    }
+
+    fn written_at(&self, name: &str) -> Option<UnixMillis> {
+        Self::written_at(self, name)
     }
 }

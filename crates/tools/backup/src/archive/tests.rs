@@ -12,6 +12,7 @@ use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_cluster::Topology;
+use rivermark_cluster::archive::{Inventory, Shrinkage};
 use rivermark_commands::command::{MissingKey, NewEntryId, Settings, XAdd};
 use rivermark_commands::point::{
     KeyRange, KeySummary, Page, PointError, PreviousState, ReadRequest, ReadTask, Selection,
@@ -31,6 +32,7 @@ use super::archiver::{Archiver, Options};
 use super::format::{Header, Name};
 use super::in_memory::MemoryStore;
 use super::index::Index;
+use super::inventory::inventory_from_wire;
 use super::replay::Edits;
 use super::retention::DAY_MS;
 use super::source::{Metadata, Source};
@@ -54,6 +56,7 @@ struct Cluster {
     reads_of_point: Cell<u64>,
     sent_bytes: Cell<usize>,
     store: Arc<MemoryStore>,
+    inventories: RefCell<Vec<wire::ArchiveInventory>>,
 }
 
 fn key(number: u32) -> StreamKey {
@@ -79,6 +82,7 @@ impl Cluster {
             reads_of_point: Cell::new(0),
             sent_bytes: Cell::new(0),
             store: Arc::default(),
+            inventories: RefCell::default(),
         };
         cluster.apply(&Command::Version(versions::PROTOCOL_VERSION));
         cluster
@@ -139,6 +143,14 @@ impl Cluster {
         };
         let archiver = Archiver::start(self, Arc::clone(&self.store) as _, options).await.unwrap();
         assert!(timeout(INTERVAL * intervals + INTERVAL / 2, archiver.run()).await.is_err());
+    }
+
+    /// How many of the reports so far have raised a finding or a hint about lost points.
+    fn reported_losses(&self) -> usize {
+        let inventories = Vec::from_iter(self.inventories.borrow().iter().cloned().map(inventory_from_wire));
+        let has_shrunk =
+            |pair: &&[Inventory]| pair[1].shrinkage_since(&pair[0], self.now()) != Shrinkage::default();
+        inventories.windows(2).filter(has_shrunk).count()
     }
 
     /// Compares the points of the chains from this one on with the machine, and returns them.
@@ -231,7 +243,8 @@ impl Source for Cluster {
         Ok(Page { next: request.shard.filter(|_| !is_last), ..page })
     }
 
-    async fn report(&self, _: wire::ArchiveReport) -> Result<Option<wire::OtherArchiver>, Status> {
+    async fn report(&self, report: wire::ArchiveReport) -> Result<Option<wire::OtherArchiver>, Status> {
+        self.inventories.borrow_mut().extend(report.inventory);
         Ok(None)
     }
 }
@@ -245,6 +258,7 @@ async fn weeks_of_restarts_and_failovers_leave_two_days_of_points_and_a_base_for
     }
     cluster.is_failing.set(false);
     cluster.archive(3, Some(7)).await;
+    assert_eq!(cluster.reported_losses(), 0);
     let points = cluster.restore_all(0);
     assert!(points.iter().any(|point| !point.compared.is_empty() && !point.sequence.is_base()));
     let age_hours = |point: &Header| cluster.now().since_ms(point.time) / HOUR_MS;
@@ -315,6 +329,25 @@ async fn a_chain_that_loses_a_file_is_not_continued() {
             cluster.archive(1, None).await;
         }
         assert!(!cluster.restore_all(2).is_empty());
+        cluster.archive(2, None).await;
+        assert_eq!(cluster.reported_losses(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_of_an_old_chain_that_is_truncated_is_one_loss() {
+    for is_running in [false, true] {
+        let cluster = Cluster::new();
+        let truncate = async {
+            tokio::time::sleep(INTERVAL * 40).await;
+            let mut files = cluster.store.files.lock();
+            assert!(files.contains_key("00000002-00000000.base"));
+            files.get_mut("00000001-00000002.delta").unwrap().truncate(10);
+        };
+        tokio::join!(cluster.archive(if is_running { 42 } else { 39 }, None), truncate);
+        assert_eq!(cluster.reported_losses(), usize::from(is_running));
+        cluster.archive(2, None).await;
+        assert_eq!(cluster.reported_losses(), 1);
     }
 }
 

@@ -84,7 +84,7 @@ pub(super) fn sequence_of(entry: &Entry) -> Sequence {
 }
 
 /// Adds entries for the points of one chain that are missing, up to `last`.
-fn link(read: impl Iterator<Item = Entry>, last: Option<Sequence>) -> Vec<Entry> {
+pub(super) fn link(read: impl Iterator<Item = Entry>, last: Option<Sequence>) -> Vec<Entry> {
     let missing = |sequence: Sequence| Err(BadFile { name: sequence.file(), defect: Defect::Missing });
     let mut entries: Vec<Entry> = Vec::new();
     for mut entry in read {

@@ -9,9 +9,18 @@ use std::iter::successors;
 use hyper::StatusCode;
 use rivermark_output::printable;
 
-/// The completion of an upload can fail with any of these in a response that has the status 200.
-const TRANSIENT_CODES: [&str; 5] =
-    ["RequestTimeout", "ConditionalRequestConflict", "InternalError", "ServiceUnavailable", "SlowDown"];
+/// These come with a status that is final otherwise: 400, or 200 for the completion of an upload.
+const TRANSIENT_CODES: [&str; 8] = [
+    "RequestTimeout",
+    "ConditionalRequestConflict",
+    "InternalError",
+    "ServiceUnavailable",
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+    "KMS.ThrottlingException",
+];
+const COLD: &str = "InvalidObjectState";
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum BucketFailure {
@@ -26,6 +35,8 @@ pub(super) enum BucketFailure {
     Tls { server: String, cause: String },
     #[error("unexpected answer: {0}. Check that AWS_ENDPOINT_URL names an S3 API")]
     Unexpected(String),
+    #[error("{refusal}, and reading the credentials again has failed: {cause}")]
+    NotRenewed { refusal: String, cause: String },
 }
 
 impl BucketFailure {
@@ -50,7 +61,18 @@ impl BucketFailure {
                 matches!(status.as_u16(), 408 | 429 | 500 | 502..) || TRANSIENT_CODES.contains(&code.as_str())
             }
             Self::Unreachable { .. } => true,
-            Self::Tls { .. } | Self::Unexpected(_) => false,
+            Self::Tls { .. } | Self::Unexpected(_) | Self::NotRenewed { .. } => false,
+        }
+    }
+
+    /// Whether other credentials or certificates could help.
+    pub fn may_be_outdated_login(&self) -> bool {
+        match self {
+            Self::Refused { status, code, .. } => {
+                matches!(status.as_u16(), 400 | 401 | 403) && code != COLD && !self.is_transient()
+            }
+            Self::Tls { .. } => true,
+            Self::Unreachable { .. } | Self::Unexpected(_) | Self::NotRenewed { .. } => false,
         }
     }
 
@@ -69,7 +91,7 @@ impl BucketFailure {
                 format!("{server} answered {}{}", status.as_u16(), code_suffix(code))
             }
             Self::Unreachable { server, cause } | Self::Tls { server, cause } => format!("{server}: {cause}"),
-            Self::Unexpected(cause) => cause.clone(),
+            Self::Unexpected(cause) | Self::NotRenewed { cause, .. } => cause.clone(),
         }
     }
 }
@@ -87,6 +109,11 @@ impl From<object_store::Error> for BucketFailure {
     }
 }
 
+/// Whether a read has failed because the object is in a storage class from which it must be retrieved first.
+pub(crate) fn is_cold(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<BucketFailure>().is_some_and(|failure| failure.has_code(COLD))
+}
+
 pub(super) fn causes<'a>(
     error: &'a (dyn Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
@@ -97,7 +124,7 @@ pub(super) fn causes<'a>(
     })
 }
 
-pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
+pub(crate) fn root_cause(error: &(dyn Error + 'static)) -> String {
     printable(causes(error).last().unwrap_or(error).to_string().as_bytes())
 }
 
@@ -118,7 +145,13 @@ fn fix(status: StatusCode, code: &str, region: Option<&str>) -> String {
             "the session token is invalid or has expired. Renew AWS_SESSION_TOKEN and its keys"
         }
         (_, "RequestTimeTooSkewed") => "the clock of this machine is wrong. Set it",
-        (_, "InvalidObjectState") => "the object is archived. Retrieve it from its storage class first",
+        (_, COLD) => "the object is archived. Retrieve it from its storage class first",
+        (_, "Throttling" | "ThrottlingException" | "KMS.ThrottlingException") => {
+            "it limits the rate of requests, usually those to KMS. Set AWS_SSE_BUCKET_KEY_ENABLED=true, or raise AWS_MAX_ATTEMPTS"
+        }
+        _ if code.starts_with("KMS.") => {
+            "it cannot use the KMS key. Check AWS_SSE_KMS_KEY_ID, and that the key is enabled"
+        }
         (_, "InvalidPart") => {
             "it rejects the parts of the upload, which may have been damaged on the way. Back up again"
         }
@@ -127,7 +160,8 @@ fn fix(status: StatusCode, code: &str, region: Option<&str>) -> String {
             None => "the bucket is elsewhere. Check AWS_REGION and AWS_ENDPOINT_URL",
         },
         (401 | 403, _) => {
-            "access is denied. Check the credentials, and the permissions that they have for this object"
+            "access is denied. Check the credentials, and the permissions that they have for this object. If the bucket's policy \
+             demands encryption, set AWS_SERVER_SIDE_ENCRYPTION"
         }
         (412, _) => "the object was replaced while it was read. Run the command again",
         (408 | 429 | 500 | 502.., _) | (_, "InternalError" | "ServiceUnavailable" | "SlowDown") => {
@@ -148,6 +182,8 @@ mod tests {
             (400, "<Code>ExpiredToken</Code><Token-0>hunter2</Token-0>", "Renew AWS_SESSION_TOKEN", false),
             (400, "<Code>AuthorizationHeaderMalformed</Code><Region>eu-1</Region>", "AWS_REGION=eu-1", false),
             (400, "<Code>RequestTimeout</Code>", "400 (RequestTimeout)", true),
+            (400, "<Code>ThrottlingException</Code>", "those to KMS", true),
+            (400, "<Code>KMS.DisabledException</Code>", "AWS_SSE_KMS_KEY_ID", false),
             (403, "<Code>token: hunter2</Code>", "403: access is denied", false),
             (404, "<html>hunter2</html>", "names an S3 API", false),
             (503, "<Code>SlowDown</Code>", "Try again later", true),

@@ -15,6 +15,7 @@ mod upload;
 mod url;
 mod verifier;
 
+pub(crate) use failure::{is_cold, root_cause};
 pub(crate) use object::Object;
 pub(crate) use prefix::Prefix;
 pub(crate) use ranges::RangedReader;

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::bucket::background::Task;
 use crate::bucket::failure::BucketFailure;
-use crate::bucket::settings::{Credentials, NO_CREDENTIALS, Settings};
+use crate::bucket::settings::{Credentials, NO_CREDENTIALS, Settings, amazon_host};
 use crate::bucket::transport::Transport;
 use crate::bucket::url;
 
@@ -26,6 +26,9 @@ const BACKOFF: BackoffConfig = BackoffConfig {
     base: 3.,
 };
 const ROLE_ATTEMPTS_MAX: usize = 3;
+
+/// The hundreds of files of a chain share their connections and credentials.
+static CLIENTS: Mutex<BTreeMap<(String, bool), Arc<dyn Store>>> = Mutex::new(BTreeMap::new());
 
 pub(super) trait Store: ObjectStore + MultipartStore {}
 impl<T: ObjectStore + MultipartStore> Store for T {}
@@ -41,15 +44,19 @@ pub(crate) struct Object {
 impl Object {
     /// Sends no request to the bucket yet.
     pub fn at(url: &Path, may_replace: bool) -> anyhow::Result<Self> {
-        /// The hundreds of files of a chain share their connections and credentials.
-        static CLIENTS: Mutex<BTreeMap<(String, bool), Arc<AmazonS3>>> = Mutex::new(BTreeMap::new());
         let (bucket, key) = url::parse(url)?;
         let mut clients = CLIENTS.lock();
         let id = (bucket, may_replace);
         if !clients.contains_key(&id) {
             clients.insert(id.clone(), Arc::new(client(&id.0, &Settings::from_environment()?, may_replace)?));
         }
-        Ok(Self { store: clients[&id].clone(), key, may_replace })
+        Ok(Self { store: Arc::clone(&clients[&id]), key, may_replace })
+    }
+
+    /// The object at its URL, with a client that has read the variables and files later than this one's.
+    pub(super) fn renewed(&self, url: &Path) -> anyhow::Result<Self> {
+        CLIENTS.lock().retain(|_, client| !Arc::ptr_eq(client, &self.store));
+        Self::at(url, self.may_replace)
     }
 
     /// The range may reach beyond the end. With an `e_tag`, no other version of the object is accepted.
@@ -81,10 +88,16 @@ fn client(bucket: &str, settings: &Settings, may_replace: bool) -> anyhow::Resul
     let credentials = credentials(builder.clone(), settings, &transport)?;
     // Amazon's certificates cover one label in front of its host names.
     let is_label = bucket.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    let host = amazon_host("s3", &settings.region);
     let builder = match &settings.endpoint {
         Some(endpoint) => builder.with_endpoint(endpoint),
-        None => builder.with_virtual_hosted_style_request(is_label),
+        None if is_label => {
+            builder.with_virtual_hosted_style_request(true).with_endpoint(format!("https://{bucket}.{host}"))
+        }
+        None => builder.with_endpoint(format!("https://{host}")),
     };
+    let builder =
+        settings.encryption.iter().fold(builder, |builder, (key, value)| builder.with_config(*key, value));
     let transport = transport.signing_with(Arc::clone(&credentials), &settings.region);
     let builder = builder.with_credentials(credentials).with_http_connector(transport);
     // Some stores, such as Google's, cannot delete several objects in one request.
@@ -99,7 +112,11 @@ fn credentials(
 ) -> anyhow::Result<AwsCredentialProvider> {
     let (options, transport) = match &settings.credentials {
         Credentials::Keys(options) | Credentials::WebIdentity(options) => (options, transport.clone()),
-        Credentials::Metadata(options) => (options, Transport::for_metadata()?),
+        Credentials::Metadata(options) => (options, Transport::for_metadata(settings.ca_bundle.as_deref())?),
+        Credentials::Container { options, token } => (
+            options,
+            Transport::for_metadata(settings.ca_bundle.as_deref())?.with_authorization(token.as_deref())?,
+        ),
     };
     let builder = options.iter().fold(builder, |builder, (key, value)| builder.with_config(*key, value));
     let builder =

@@ -3,6 +3,7 @@
 //! No type here implements `Debug`, and no error quotes a value, because they may be secret.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
@@ -36,6 +37,8 @@ pub(super) struct Settings {
     pub credentials: Credentials,
     pub ca_bundle: Option<PathBuf>,
     pub attempts: usize,
+    /// The options for server-side encryption. Without any, the bucket's default applies.
+    pub encryption: Vec<(Key, String)>,
 }
 
 /// Each kind has its options for the client.
@@ -45,6 +48,25 @@ pub(super) enum Credentials {
     WebIdentity(Vec<(Key, String)>),
     /// The role of the container or the machine, from a link-local service.
     Metadata(Vec<(Key, String)>),
+    /// The role of a container whose token, if it has one, is not in a file.
+    Container {
+        options: Vec<(Key, String)>,
+        token: Option<String>,
+    },
+}
+
+/// The host of one of Amazon's services. Each partition has its own domain.
+pub(super) fn amazon_host(service: &str, region: &str) -> String {
+    const DOMAINS: [(&str, &str); 6] = [
+        ("cn-", "amazonaws.com.cn"),
+        ("eusc-", "amazonaws.eu"),
+        ("us-iso-", "c2s.ic.gov"),
+        ("us-isob-", "sc2s.sgov.gov"),
+        ("us-isof-", "csp.hci.ic.gov"),
+        ("eu-isoe-", "cloud.adc-e.uk"),
+    ];
+    let domain = DOMAINS.into_iter().find(|(prefix, _)| region.starts_with(prefix));
+    format!("{service}.{region}.{}", domain.map_or("amazonaws.com", |(_, domain)| domain))
 }
 
 impl Settings {
@@ -71,30 +93,93 @@ impl Settings {
             .map_or(Some(DEFAULT_ATTEMPTS), |text| text.parse().ok().filter(|attempts| *attempts > 0));
         let ignores_endpoint =
             setting(&["AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"], "ignore_configured_endpoint_urls");
-        let endpoint = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].into_iter().find_map(variable);
-        let endpoint = endpoint.map_or_else(|| profile.endpoint(), |url| Ok(Some(url)))?;
-        let endpoint =
-            endpoint.filter(|_| !ignores_endpoint.is_some_and(|value| value.eq_ignore_ascii_case("true")));
+        let ignores_endpoints = ignores_endpoint.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let endpoint_of = |service: &str| {
+            let names = [&format!("AWS_ENDPOINT_URL_{}", service.to_uppercase()), "AWS_ENDPOINT_URL"];
+            let url = names
+                .into_iter()
+                .find_map(variable)
+                .map_or_else(|| profile.endpoint(service), |url| Ok(Some(url)))?;
+            url.filter(|_| !ignores_endpoints).map(|url| parse_endpoint(&url, names[0])).transpose()
+        };
+        let region = region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
+        let endpoint = endpoint_of("s3")?;
+        let mut credentials = credentials(&variable, &profile)?;
+        if let Credentials::WebIdentity(options) = &mut credentials {
+            // The general setting applies to STS too, but a host of Amazon's serves only one service.
+            let sts = endpoint_of("sts")?
+                .filter(|url| Some(url) != endpoint.as_ref() || !url.contains(".amazonaws."));
+            options.push((
+                Key::StsEndpoint,
+                sts.unwrap_or_else(|| format!("https://{}", amazon_host("sts", &region))),
+            ));
+        }
         Ok(Self {
-            endpoint: endpoint.as_deref().map(parse_endpoint).transpose()?,
-            region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+            endpoint,
+            region,
             attempts: attempts.context("AWS_MAX_ATTEMPTS must be a number, at least 1")?,
             ca_bundle: setting(&["AWS_CA_BUNDLE"], "ca_bundle").map(PathBuf::from),
-            credentials: credentials(&variable, &profile)?,
+            credentials,
+            encryption: encryption(&variable)?,
         })
     }
 }
 
-fn parse_endpoint(text: &str) -> anyhow::Result<String> {
+fn encryption(variable: Variables<'_>) -> anyhow::Result<Vec<(Key, String)>> {
+    const NAMES: [&str; 3] =
+        ["AWS_SERVER_SIDE_ENCRYPTION", "AWS_SSE_KMS_KEY_ID", "AWS_SSE_BUCKET_KEY_ENABLED"];
+    let [kind, key_id, bucket_key] = NAMES.map(variable);
+    let has_kms_option = key_id.is_some() || bucket_key.is_some();
+    let kind = match kind.map(|kind| kind.to_ascii_lowercase()).as_deref() {
+        None if !has_kms_option => return Ok(Vec::new()),
+        None | Some("aws:kms") => "aws:kms",
+        Some("aws:kms:dsse") => "aws:kms:dsse",
+        Some("aes256") if !has_kms_option => "AES256",
+        Some("aes256") => bail!("{} and {} need {}=aws:kms", NAMES[1], NAMES[2], NAMES[0]),
+        Some(_) => bail!("{} must be aws:kms, aws:kms:dsse or AES256", NAMES[0]),
+    };
+    let bucket_key = bucket_key.map(|value| value.to_ascii_lowercase());
+    ensure!(
+        matches!(bucket_key.as_deref(), None | Some("true" | "false")),
+        "{} must be true or false",
+        NAMES[2]
+    );
+    let options = NAMES.into_iter().zip([Some(kind.to_owned()), key_id, bucket_key]);
+    options
+        .filter_map(|(name, value)| Some((name, value?)))
+        .map(|(name, value)| Ok((name.to_ascii_lowercase().parse()?, value)))
+        .collect()
+}
+
+/// The response has keys, so Amazon allows only some hosts without TLS.
+fn container_credentials(url: String, token: Option<String>) -> anyhow::Result<Credentials> {
+    const AGENTS: [&str; 4] = ["localhost", "169.254.170.2", "169.254.170.23", "[fd00:ec2::23]"];
+    let is_allowed = |url: Url| {
+        let host = url.host_str().unwrap_or_default();
+        let is_loopback =
+            host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        url.scheme() == "https" || (url.scheme() == "http" && (is_loopback || AGENTS.contains(&host)))
+    };
+    ensure!(
+        Url::parse(&url).is_ok_and(is_allowed),
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI must begin with https://, or name a loopback address or the agent of ECS or EKS"
+    );
+    let options = vec![
+        (Key::ContainerCredentialsFullUri, url),
+        (Key::ContainerAuthorizationTokenFile, "/dev/null".to_owned()),
+    ];
+    Ok(Credentials::Container { options, token })
+}
+
+fn parse_endpoint(text: &str, variable: &str) -> anyhow::Result<String> {
     let is_plain = |url: &Url| {
         ["http", "https"].contains(&url.scheme())
             && (url.username(), url.password(), url.query(), url.fragment()) == ("", None, None, None)
     };
     let url = Url::parse(text).ok().filter(|url| is_plain(url) && url.as_str().parse::<hyper::Uri>().is_ok());
-    let url = url.context(
-        "the endpoint is invalid: set AWS_ENDPOINT_URL or AWS_ENDPOINT_URL_S3 to https://HOST[:PORT] or \
-         http://HOST[:PORT], without a login",
-    )?;
+    let url = url.with_context(|| {
+        format!("the endpoint is invalid: set AWS_ENDPOINT_URL or {variable} to https://HOST[:PORT] or http://HOST[:PORT], without a login")
+    })?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
@@ -132,10 +217,13 @@ fn credentials(variable: Variables<'_>, profile: &Profile) -> anyhow::Result<Cre
     if let Some(options) = of_container {
         return Ok(Credentials::Metadata(options));
     }
+    if let Some(url) = variable("AWS_CONTAINER_CREDENTIALS_FULL_URI") {
+        return container_credentials(url, variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"));
+    }
     if variable("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         bail!(NO_CREDENTIALS);
     }
-    let service = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT").map(|url| parse_endpoint(&url).ok());
+    let service = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT").map(|url| parse_endpoint(&url, "").ok());
     let service =
         service.map(|url| url.context("AWS_EC2_METADATA_SERVICE_ENDPOINT is not a URL")).transpose()?;
     Ok(Credentials::Metadata(service.map(|url| (Key::MetadataEndpoint, url)).into_iter().collect()))
@@ -193,7 +281,7 @@ impl Profile {
         Ok(Self { name, is_chosen, values, files })
     }
 
-    fn endpoint(&self) -> anyhow::Result<Option<String>> {
+    fn endpoint(&self, service: &str) -> anyhow::Result<Option<String>> {
         let Some(name) = self.get("services") else { return Ok(self.get("endpoint_url")) };
         let services: Vec<_> = self.files.iter().flat_map(|text| section(text, "services", &name)).collect();
         ensure!(
@@ -201,7 +289,7 @@ impl Profile {
             "the profile {} names `[services {name}]`, which is missing or empty",
             self.name
         );
-        let own = services.into_iter().find(|(key, _)| key == "s3.endpoint_url");
+        let own = services.into_iter().find(|(key, _)| *key == format!("{service}.endpoint_url"));
         Ok(own.map(|(_, url)| url).or_else(|| self.get("endpoint_url")))
     }
 
@@ -258,8 +346,9 @@ mod tests {
             Credentials::Keys(options) => ("keys", options),
             Credentials::WebIdentity(options) => ("web", options),
             Credentials::Metadata(options) => ("metadata", options),
+            Credentials::Container { options, .. } => ("container", options),
         };
-        let values: Vec<_> = options.into_iter().map(|(_, value)| value).collect();
+        let values: Vec<_> = options.into_iter().chain(settings.encryption).map(|(_, value)| value).collect();
         format!("{} {} {kind}({})", settings.endpoint.unwrap_or_default(), settings.region, values.join(" "))
     }
 
@@ -279,6 +368,42 @@ mod tests {
     }
 
     #[test]
+    fn sts_is_asked_at_its_own_endpoint_or_in_the_domain_of_the_region() {
+        for (variables, expected) in [
+            ("AWS_REGION=cn-north-1", "https://sts.cn-north-1.amazonaws.com.cn"),
+            ("AWS_REGION=eusc-de-east-1", "https://sts.eusc-de-east-1.amazonaws.eu"),
+            ("AWS_REGION=us-gov-west-1", "https://sts.us-gov-west-1.amazonaws.com"),
+            ("AWS_ENDPOINT_URL=http://all AWS_ENDPOINT_URL_STS=http://own", "http://own"),
+            ("AWS_ENDPOINT_URL=http://all", "http://all"),
+            ("AWS_ENDPOINT_URL_S3=http://s3", "https://sts.us-east-1.amazonaws.com"),
+            (
+                "AWS_ENDPOINT_URL=https://s3.dualstack.us-east-1.amazonaws.com",
+                "https://sts.us-east-1.amazonaws.com",
+            ),
+        ] {
+            let found = describe(&format!("AWS_WEB_IDENTITY_TOKEN_FILE=file AWS_ROLE_ARN=role {variables}"));
+            assert!(found.ends_with(&format!("web(file role {expected})")), "{found}");
+        }
+    }
+
+    #[test]
+    fn the_options_of_kms_imply_it() {
+        for (variables, expected) in [
+            ("AWS_SSE_KMS_KEY_ID=alias/a", "hunter2 aws:kms alias/a)"),
+            ("AWS_SERVER_SIDE_ENCRYPTION=aes256", "hunter2 AES256)"),
+            ("AWS_SSE_BUCKET_KEY_ENABLED=True", "hunter2 aws:kms true)"),
+            (
+                "AWS_SERVER_SIDE_ENCRYPTION=AES256 AWS_SSE_KMS_KEY_ID=a",
+                "need AWS_SERVER_SIDE_ENCRYPTION=aws:kms",
+            ),
+            ("AWS_SERVER_SIDE_ENCRYPTION=kms", "must be aws:kms, aws:kms:dsse or AES256"),
+        ] {
+            let found = describe(&format!("{KEYS} {variables}"));
+            assert!(found.ends_with(expected), "{found}");
+        }
+    }
+
+    #[test]
     fn errors_name_the_variable_and_no_value() {
         for (variables, expected) in [
             ("AWS_EC2_METADATA_DISABLED=True", "found no credentials"),
@@ -287,6 +412,7 @@ mod tests {
             ("AWS_ENDPOINT_URL=localhost:9000", "https://HOST"),
             ("AWS_ENDPOINT_URL=https://id:hunter2@host", "without a login"),
             ("AWS_REGION=a/b", "AWS_REGION"),
+            ("AWS_CONTAINER_CREDENTIALS_FULL_URI=http://example.com/hunter2", "must begin with https://"),
             ("AWS_MAX_ATTEMPTS=0", "at least 1"),
             (&format!("{KEYS} AWS_SESSION_TOKEN=hunter2\nmore"), "AWS_SESSION_TOKEN contains a line break"),
         ] {
@@ -339,7 +465,10 @@ mod tests {
         for (variables, expected) in [
             (&*format!("{KEYS} AWS_PROFILE=other"), " b keys(id hunter2)"),
             ("AWS_PROFILE=other AWS_SESSION_TOKEN=stale", " b keys(o s=)"),
-            ("AWS_WEB_IDENTITY_TOKEN_FILE=file AWS_ROLE_ARN=role", " a web(file role)"),
+            (
+                "AWS_WEB_IDENTITY_TOKEN_FILE=file AWS_ROLE_ARN=role",
+                " a web(file role https://sts.a.amazonaws.com)",
+            ),
             ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/task", " a metadata(/task)"),
             ("", " a metadata()"),
         ] {

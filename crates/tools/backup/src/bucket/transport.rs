@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http_body_util::{BodyExt, Limited};
-use hyper::header::{HeaderName, HeaderValue, IF_NONE_MATCH, RANGE};
+use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, IF_NONE_MATCH, RANGE};
 use hyper::{Method, Response, StatusCode};
 use md5::{Digest, Md5};
 use object_store::ClientOptions;
@@ -22,7 +22,6 @@ use object_store::client::{
 use reqwest::{Body, Client, ClientBuilder};
 use rivermark_input::pem;
 use rustls::ClientConfig;
-use rustls::pki_types::CertificateDer;
 
 use crate::bucket::failure::{BucketFailure, causes, root_cause};
 use crate::bucket::verifier::Verifier;
@@ -36,6 +35,11 @@ const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Joining the parts of a large object can take minutes.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(600);
 const ERROR_BYTES_MAX: usize = 64 << 10;
+const ENCRYPTION_HEADERS: [&str; 3] = [
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-server-side-encryption-bucket-key-enabled",
+];
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
@@ -43,28 +47,31 @@ pub(super) struct Transport {
     may_replace: bool,
     /// The credentials and the region of the bucket. `None` in a client that fetches credentials.
     signer: Option<(AwsCredentialProvider, String)>,
+    /// Replaces an empty token, because `object_store` reads that of a container only from a file.
+    authorization: Option<HeaderValue>,
 }
 
 impl Transport {
     pub fn new(ca_bundle: Option<&Path>, may_replace: bool) -> anyhow::Result<Self> {
-        let trusted = match ca_bundle {
-            Some(path) => std::fs::read(path)
-                .and_then(|contents| pem::certificates(&contents))
-                .with_context(|| format!("cannot use {} (AWS_CA_BUNDLE)", path.display()))?,
-            None => rustls_native_certs::load_native_certs().certs,
-        };
-        Ok(Self {
-            client: builder(trusted)?.connect_timeout(CONNECT_TIMEOUT).build()?,
-            may_replace,
-            signer: None,
-        })
+        let client = builder(ca_bundle)?.connect_timeout(CONNECT_TIMEOUT).build()?;
+        Ok(Self { client, may_replace, signer: None, authorization: None })
     }
 
     /// A proxy would answer with the role of its own machine.
-    pub fn for_metadata() -> anyhow::Result<Self> {
-        let builder = builder(Vec::new())?.no_proxy();
+    pub fn for_metadata(ca_bundle: Option<&Path>) -> anyhow::Result<Self> {
+        let builder = builder(ca_bundle)?.no_proxy();
         let client = builder.connect_timeout(METADATA_TIMEOUT).read_timeout(METADATA_TIMEOUT).build()?;
-        Ok(Self { client, may_replace: true, signer: None })
+        Ok(Self { client, may_replace: true, signer: None, authorization: None })
+    }
+
+    pub fn with_authorization(self, token: Option<&str>) -> anyhow::Result<Self> {
+        let mut header = token.map(HeaderValue::from_str).transpose().ok().context(
+            "AWS_CONTAINER_AUTHORIZATION_TOKEN contains a line break or another control character: copy it again",
+        )?;
+        if let Some(header) = &mut header {
+            header.set_sensitive(true);
+        }
+        Ok(Self { authorization: header, ..self })
     }
 
     pub fn signing_with(self, credentials: AwsCredentialProvider, region: &str) -> Self {
@@ -79,6 +86,10 @@ impl Transport {
         value: HeaderValue,
     ) -> Result<(), HttpError> {
         request.headers_mut().insert(name, value);
+        self.sign(request).await
+    }
+
+    async fn sign(&self, request: &mut HttpRequest) -> Result<(), HttpError> {
         let Some((credentials, region)) = &self.signer else { return Ok(()) };
         let failed = |error: object_store::Error| HttpError::new(HttpErrorKind::Unknown, error);
         let credential = credentials.get_credential().await.map_err(failed)?;
@@ -120,6 +131,17 @@ impl Transport {
 #[async_trait]
 impl HttpService for Transport {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if request.headers().get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
+            request.headers_mut().remove(AUTHORIZATION);
+            request.headers_mut().extend(self.authorization.clone().map(|token| (AUTHORIZATION, token)));
+        }
+        // `object_store` sends them with the abort of an upload too, but Amazon accepts them only where an object is created.
+        if request.method() == Method::DELETE && request.headers().contains_key(ENCRYPTION_HEADERS[0]) {
+            for name in ENCRYPTION_HEADERS {
+                request.headers_mut().remove(name);
+            }
+            self.sign(&mut request).await?;
+        }
         if request.method() == Method::PUT && request.body().content_length() > 0 {
             let checksum = content_md5(request.body().clone()).await?;
             self.add_header(&mut request, HeaderName::from_static("content-md5"), checksum).await?;
@@ -143,7 +165,13 @@ impl HttpConnector for Transport {
     }
 }
 
-fn builder(trusted: Vec<CertificateDer<'static>>) -> anyhow::Result<ClientBuilder> {
+fn builder(ca_bundle: Option<&Path>) -> anyhow::Result<ClientBuilder> {
+    let trusted = match ca_bundle {
+        Some(path) => std::fs::read(path)
+            .and_then(|contents| pem::certificates(&contents))
+            .with_context(|| format!("cannot use {} (AWS_CA_BUNDLE)", path.display()))?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
     #[expect(deprecated, reason = "nodes use the same provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = Verifier::new(trusted, provider.signature_verification_algorithms);

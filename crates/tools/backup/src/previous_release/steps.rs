@@ -199,8 +199,3 @@ fn part_to_wire(MessageId { shard_pair, number }: MessageId, packed: Bytes) -> w
         slot: None,
     }
 }
-
-pub(crate) fn from_wire(part: wire::TransactionPart) -> (MessageId, Bytes) {
-    let shard_pair = ShardPair { from: ShardId::new(part.from_shard), to: ShardId::new(part.to_shard) };
-    (MessageId { shard_pair, number: part.number }, part.packed)
-}

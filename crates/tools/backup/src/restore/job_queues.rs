@@ -217,6 +217,10 @@ impl JobQueues {
         })
     }
 
+    pub fn contains(&self, listed: &ListedStream) -> bool {
+        self.role_of(listed).is_some()
+    }
+
     /// Whether clients of a queue may create the key for new jobs too.
     pub fn is_shared(&self, listed: &ListedStream) -> bool {
         matches!(self.role_of(listed), Some((_, Role::Other)))

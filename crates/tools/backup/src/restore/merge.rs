@@ -4,17 +4,21 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult};
-use rivermark_stream::backup::drop_blocks_after;
+use rivermark_commands::command::{CollectionMerge, Join, Load, Merge, MergeMode, MergeRefusal, MergeResult};
+use rivermark_commands::value::{End, ValueType};
+use rivermark_raft::mutants::{self, Mutant};
+use rivermark_stream::backup::{drop_blocks_after, drop_items};
 use rivermark_types::{EntryId, SLOT_COUNT, Slot, StreamKey};
 
 use crate::chain::Chain;
 use crate::loads::{LOAD_BYTES_TARGET, Target, split_into_calls};
 use crate::progress::Progress;
 use crate::remote::RemoteCluster;
+use crate::restore::live_lists::{LiveItems, worker_ends};
 
-/// A stream is loaded again if its temporary key was deleted, or the response to its merge was lost.
-const ATTEMPTS_MAX: usize = 3;
+/// A stream is loaded again if its temporary key was deleted, or the response to its merge was lost. A list may take one more
+/// attempt, in which it is compared with the live one.
+const ATTEMPTS_MAX: usize = 4;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For each slot, the lowest number that hashes to it.
@@ -79,24 +83,68 @@ pub(crate) async fn merge(
     mode: MergeMode,
     progress: &Progress,
 ) -> anyhow::Result<Vec<MergeResult>> {
+    merge_each(remote, chain, targets, vec![mode; targets.len()], progress).await
+}
+
+/// As [`merge`], but the cluster records the collections, and joins them if `joins` is set.
+pub(super) async fn merge_with_records(
+    remote: &RemoteCluster,
+    chain: &Chain,
+    targets: &[Target<'_>],
+    mode: MergeMode,
+    joins: bool,
+    progress: &Progress,
+) -> anyhow::Result<Vec<MergeResult>> {
+    let lists =
+        targets.iter().filter(|target| joins && target.listed.outline.value_type == Some(ValueType::List));
+    let mut ends = worker_ends(remote, lists.map(|target| &target.key)).await?.into_iter();
+    let mode_of = |target: &Target<'_>| {
+        let end = match target.listed.outline.value_type {
+            None | Some(ValueType::String) => return mode,
+            Some(ValueType::List) => ends.next(),
+            Some(_) => None,
+        };
+        MergeMode::Collection(CollectionMerge {
+            point: if mutants::is_on(Mutant::JoinAgain) { rand::random() } else { chain.latest().id() },
+            point_time: chain.latest().summary.moment,
+            join: joins.then_some(Join { end: end.unwrap_or(End::Back), is_compared: false }),
+            is_dry_run: mode.is_dry_run(),
+        })
+    };
+    merge_each(remote, chain, targets, targets.iter().map(mode_of).collect(), progress).await
+}
+
+async fn merge_each(
+    remote: &RemoteCluster,
+    chain: &Chain,
+    targets: &[Target<'_>],
+    mut modes: Vec<MergeMode>,
+    progress: &Progress,
+) -> anyhow::Result<Vec<MergeResult>> {
     const INCOMPLETE: MergeResult = MergeResult::Refused(MergeRefusal::Incomplete);
     let mut results = vec![INCOMPLETE; targets.len()];
     for _ in 0..ATTEMPTS_MAX {
-        let left = targets.iter().zip(&mut results).filter(|(_, result)| **result == INCOMPLETE);
+        let left = Vec::from_iter((0..targets.len()).filter(|index| results[*index] == INCOMPLETE));
+        let bytes =
+            |&index: &usize| targets[index].missing_bytes() as usize + targets[index].key.name().len();
         // Small calls leave a live stream little time to be trimmed between its two steps.
-        for call in
-            split_into_calls(left, |(target, _)| target.missing_bytes() as usize + target.key.name().len())
-        {
-            let (targets, results): (Vec<_>, Vec<_>) = call.into_iter().unzip();
-            let merged = merge_at_once(remote, chain, &targets, mode, progress).await;
+        for call in split_into_calls(left.into_iter(), bytes) {
+            let targets = Vec::from_iter(call.iter().map(|index| &targets[*index]));
+            let mut merges =
+                Vec::from_iter(call.iter().zip(&targets).map(|(index, it)| unloaded(it, modes[*index])));
+            let merged = merge_at_once(remote, chain, &targets, &mut merges, progress).await;
             if merged.is_err() {
                 // The preparation deletes the temporary keys, which might otherwise keep the cluster at its memory limit.
-                let merges: Vec<Merge> = targets.iter().map(|target| unloaded(target, mode)).collect();
                 let _ = tokio::time::timeout(CLEANUP_TIMEOUT, remote.prepare_merges(&merges)).await;
             }
-            let merged = merged?;
-            for (result, merged) in results.into_iter().zip(merged) {
-                *result = merged;
+            for (index, merged) in call.into_iter().zip(merged?) {
+                match (merged, &mut modes[index]) {
+                    (
+                        MergeResult::Refused(MergeRefusal::NotCompared),
+                        MergeMode::Collection(CollectionMerge { join: Some(join), .. }),
+                    ) => join.is_compared = true,
+                    (merged, _) => results[index] = merged,
+                }
             }
         }
     }
@@ -119,29 +167,41 @@ async fn merge_at_once(
     remote: &RemoteCluster,
     chain: &Chain,
     targets: &[&Target<'_>],
-    mode: MergeMode,
+    merges: &mut [Merge],
     progress: &Progress,
 ) -> anyhow::Result<Vec<MergeResult>> {
-    let mut merges: Vec<Merge> = targets.iter().map(|target| unloaded(target, mode)).collect();
-    let first_ids = remote.prepare_merges(&merges).await?;
-    let loads = targets.iter().zip(&mut merges).zip(first_ids).flat_map(|((target, merge), first_id)| {
+    let first_ids = remote.prepare_merges(merges).await?;
+    let mut live_items = Vec::new();
+    for (merge, first_id) in merges.iter_mut().zip(first_ids) {
         merge.first_id = first_id;
-        target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)).map(move |load| {
-            let load = load?;
-            progress.advance(load.records.len() as u64);
-            let (records, count) = drop_blocks_after(&load.records, first_id.unwrap_or(EntryId::MAX))?;
-            let position = merge.records;
-            merge.records += count;
-            anyhow::Ok(Load {
-                key: merge.from.clone(),
-                position,
-                records,
-                deadline: None,
-                totals: None,
-                ..load
+        live_items.push(match merge.mode {
+            MergeMode::Collection(CollectionMerge { join: Some(Join { is_compared: true, .. }), .. }) => {
+                Some(LiveItems::read(remote, &merge.to).await?)
+            }
+            _ => None,
+        });
+    }
+    let loads =
+        targets.iter().zip(&mut *merges).zip(live_items).flat_map(|((target, merge), mut live_items)| {
+            target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)).map(move |load| {
+                let load = load?;
+                progress.advance(load.records.len() as u64);
+                let (records, count) = match &mut live_items {
+                    Some(items) => drop_items(&load.records, |hash| items.take(hash))?,
+                    None => drop_blocks_after(&load.records, merge.first_id.unwrap_or(EntryId::MAX))?,
+                };
+                let position = merge.records;
+                merge.records += count;
+                anyhow::Ok(Load {
+                    key: merge.from.clone(),
+                    position,
+                    records,
+                    deadline: None,
+                    totals: None,
+                    ..load
+                })
             })
-        })
-    });
+        });
     // The first load creates the key.
     let loads =
         loads.filter(|load| !matches!(load, Ok(load) if load.position > 0 && load.records.is_empty()));
@@ -149,7 +209,24 @@ async fn merge_at_once(
         // The merge notices a load that was refused.
         remote.load(&call.into_iter().collect::<Result<Vec<_>, _>>()?).await?;
     }
-    remote.merge(&merges).await
+    let mut results = remote.merge(merges).await?;
+    for (merge, result) in merges.iter().zip(&mut results) {
+        finish_join(remote, merge, result).await?;
+    }
+    Ok(results)
+}
+
+/// Takes the remaining steps of a large join.
+async fn finish_join(remote: &RemoteCluster, merge: &Merge, result: &mut MergeResult) -> anyhow::Result<()> {
+    let mut added_before = 0;
+    while let MergeResult::PartlyJoined { added } = *result {
+        added_before += added;
+        *result = remote.merge(std::slice::from_ref(merge)).await?.remove(0);
+    }
+    if let MergeResult::Joined(joined) = result {
+        joined.added += added_before;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

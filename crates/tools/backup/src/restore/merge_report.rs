@@ -1,11 +1,15 @@
 //! Describes what a merge has done to the keys that existed.
 
-use rivermark_commands::command::{Cursors, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup};
+use rivermark_commands::command::{
+    Cursors, Joined, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup,
+};
+use rivermark_commands::value::ValueType;
 use rivermark_output::{human, printable, say, say_err};
 
 use crate::chain::Policies;
 use crate::loads::Target;
 use crate::report::{SomeNames, counted, stream_name};
+use crate::restore::left_out::LeftOut;
 use crate::restore::policies::all_options;
 
 /// How many of the merged streams are described.
@@ -19,6 +23,20 @@ pub(super) struct MergeReport {
     differing: SomeNames,
     /// One line for each key that is unchanged or incomplete.
     failures: Vec<String>,
+    joins: Joins,
+    pub left_out: LeftOut,
+}
+
+#[derive(Default)]
+struct Joins {
+    keys: u64,
+    members: u64,
+    details: Vec<String>,
+    /// How many keys a merge of this point has put back before.
+    repeated: u64,
+    /// The keys that may have got jobs which workers have taken since the point.
+    overlapping: u64,
+    has_added: bool,
 }
 
 impl Default for MergeReport {
@@ -31,6 +49,8 @@ impl Default for MergeReport {
             details: Vec::new(),
             differing,
             failures: Vec::new(),
+            joins: Joins::default(),
+            left_out: LeftOut::default(),
         }
     }
 }
@@ -42,7 +62,15 @@ impl MergeReport {
             MergeResult::Merged(got) => self.add_merged(target, got, policies),
             MergeResult::Refused(refusal) => self.failures.push(format!("{}: {}", name(), explain(*refusal))),
             MergeResult::Kept { is_equal: false } => self.differing.add(name),
-            MergeResult::Created | MergeResult::Kept { is_equal: true } => {}
+            MergeResult::LeftOut { members } => {
+                self.differing.add(name);
+                self.left_out.add(&target.listed.key, *members);
+            }
+            MergeResult::Joined(joined) => self.joins.add(target, *joined),
+            MergeResult::JoinedBefore => self.joins.repeated += 1,
+            MergeResult::Created
+            | MergeResult::Kept { is_equal: true }
+            | MergeResult::PartlyJoined { .. } => {}
         }
     }
 
@@ -84,6 +112,7 @@ impl MergeReport {
         for line in &self.details {
             say!("{line}");
         }
+        self.joins.report(mode);
         if self.differing.count > 0 {
             let values = counted(self.differing.count, "live value that differs", "live values that differ");
             say!(
@@ -102,6 +131,57 @@ impl MergeReport {
             counted(self.failures.len() as u64, "key is", "keys are")
         );
         Ok(())
+    }
+}
+
+impl Joins {
+    fn add(&mut self, target: &Target<'_>, Joined { added, is_created, may_overlap }: Joined) {
+        let outline = &target.listed.outline;
+        self.overlapping += u64::from(may_overlap && added > 0);
+        self.has_added |= added > 0;
+        let is_compared = may_overlap && outline.value_type == Some(ValueType::List);
+        let present = if is_compared { outline.totals.entries.saturating_sub(added) } else { 0 };
+        if is_created || added + present == 0 {
+            return;
+        }
+        self.keys += 1;
+        self.members += added;
+        if self.details.len() < STREAMS_SHOWN_MAX {
+            let skipped =
+                (present > 0).then(|| format!("; skipped {} that the live list has", human::count(present)));
+            let added = counted(added, "member", "members");
+            self.details.push(format!(
+                "  {}: {added}{}",
+                stream_name(&target.key),
+                skipped.unwrap_or_default()
+            ));
+        }
+    }
+
+    fn report(&self, mode: MergeMode) {
+        if self.keys > 0 {
+            let verb = if mode.is_dry_run() { "would join up to" } else { "joined" };
+            let keys = counted(self.keys, "key that exists", "keys that exist");
+            say!("{verb} {} into {keys}", counted(self.members, "member", "members"));
+        }
+        for line in &self.details {
+            say!("{line}");
+        }
+        if self.repeated > 0 {
+            say!(
+                "skipped {} that a merge has already put back from this point",
+                counted(self.repeated, "key", "keys")
+            );
+        }
+        if self.overlapping > 0 {
+            say_err!(
+                "warning: old and new contents may overlap in {}, which may have had these members after the point too. A job that \
+                 workers have taken or moved since the point runs again",
+                counted(self.overlapping, "key", "keys")
+            );
+        } else if self.has_added {
+            say_err!("warning: a job that workers took between the point and the flush runs again");
+        }
     }
 }
 
@@ -150,6 +230,7 @@ fn explain(refusal: MergeRefusal) -> &'static str {
         MergeRefusal::Retention => {
             "its retention would remove the entries again. Switch that off with `rivermark policy set`, and merge again"
         }
+        MergeRefusal::NotCompared => "the live list may have some of its items",
         MergeRefusal::WrongType => "the live key has another type",
         MergeRefusal::Suspended => "it is being imported, or was in the backup, or has damaged entries",
     }

@@ -30,6 +30,13 @@ impl RestoreKind {
     }
 }
 
+/// The library that a key belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Owner {
+    BullMq,
+    Unknown,
+}
+
 /// Restores the keys in passes. `restore_others` gets the keys that need no special care, a batch at a time, and counts those that
 /// it creates. It also gets the streams of queues, except in [`Mode::Exclusive`], where it would fail if a producer had created one
 /// meanwhile.
@@ -39,7 +46,7 @@ pub(crate) async fn restore_in_passes(
     queues: &mut JobQueues,
     kind: RestoreKind,
     progress: &Progress,
-    mut restore_others: impl AsyncFnMut(&[ListedStream], &mut Restored) -> anyhow::Result<()>,
+    mut restore_others: impl AsyncFnMut(&[ListedStream], Owner, &mut Restored) -> anyhow::Result<()>,
 ) -> anyhow::Result<Restored> {
     let is_exclusive = kind == RestoreKind::Load(Mode::Exclusive);
     let mut steps = Steps { remote, source, queues, kind, progress, restored: Restored::default() };
@@ -51,7 +58,10 @@ pub(crate) async fn restore_in_passes(
             let (shared, others): (Vec<_>, Vec<_>) = batch
                 .into_iter()
                 .partition(|it| steps.queues.is_shared(it) && (it.is_value() || is_exclusive));
-            restore_others(&others, &mut steps.restored).await?;
+            let (of_queues, others): (Vec<_>, Vec<_>) =
+                others.into_iter().partition(|it| steps.queues.contains(it));
+            restore_others(&of_queues, Owner::BullMq, &mut steps.restored).await?;
+            restore_others(&others, Owner::Unknown, &mut steps.restored).await?;
             steps.merge_shared(&shared).await?;
         }
     }
@@ -109,7 +119,7 @@ impl Steps<'_> {
                 {
                     self.restored.add(target, self.source.policies);
                 }
-                MergeResult::Merged(_) | MergeResult::Refused(_) => {
+                _ => {
                     self.progress.clear();
                     say_err!(
                         "not completely restored: {}, because a client has written conflicting data to it. It holds no jobs",
@@ -152,7 +162,7 @@ impl Steps<'_> {
                 }
                 // An earlier attempt has consumed the loaded key.
                 MergeResult::Refused(MergeRefusal::Incomplete) | MergeResult::Kept { is_equal: true } => {}
-                MergeResult::Refused(_) | MergeResult::Kept { is_equal: false } => {
+                _ => {
                     self.queues.set_state(target.listed, QueueState::LeftOut);
                 }
             }

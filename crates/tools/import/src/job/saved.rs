@@ -1,6 +1,7 @@
 //! The files that get what only the target has, before an import deletes it there.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
 use std::fs::{File, OpenOptions};
@@ -9,6 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
+use redis::{Arg, Cmd};
 use rivermark_inspect::{Id, SavedEntry, Text};
 use rivermark_output::human;
 use rivermark_types::EntryId;
@@ -23,6 +25,8 @@ pub(crate) enum Section {
     /// Entries that the source seems to have had, and to have trimmed or deleted since.
     OlderEntries,
     Values,
+    /// The members of lists and sorted sets, which may be jobs.
+    Members,
     /// Groups and policies.
     Groups,
 }
@@ -42,6 +46,17 @@ pub(crate) struct SavedFiles {
     open: RefCell<BTreeMap<Section, SavedFile>>,
     /// The last entry that was saved from each place of a stream, so that a retry saves none twice.
     last_ids: RefCell<BTreeMap<(Key, Place), EntryId>>,
+    members: RefCell<BTreeMap<Key, SavedMembers>>,
+    /// The database that the file of members has selected last.
+    members_database: Cell<Option<u32>>,
+}
+
+/// What was saved of one list or sorted set.
+#[derive(Clone, Copy, Default)]
+struct SavedMembers {
+    count: u64,
+    /// The position after the last one, so that a retry saves none twice.
+    end: usize,
 }
 
 struct SavedFile {
@@ -57,6 +72,7 @@ impl Section {
             Self::Entries => first.to_owned(),
             Self::OlderEntries => first.with_added_extension("older"),
             Self::Values => first.with_added_extension("values"),
+            Self::Members => first.with_added_extension("members"),
             Self::Groups => first.with_added_extension("groups"),
         }
     }
@@ -74,7 +90,9 @@ impl SavedFiles {
             "the directory of {} does not exist: create it, or change --save",
             paths[0].display()
         );
-        for section in [Section::Entries, Section::OlderEntries, Section::Values, Section::Groups] {
+        for section in
+            [Section::Entries, Section::OlderEntries, Section::Values, Section::Members, Section::Groups]
+        {
             let path = section.path(&paths[0]);
             ensure!(
                 !path.exists(),
@@ -82,7 +100,13 @@ impl SavedFiles {
                 path.display()
             );
         }
-        Ok(Self { paths, open: RefCell::default(), last_ids: RefCell::default() })
+        Ok(Self {
+            paths,
+            open: RefCell::default(),
+            last_ids: RefCell::default(),
+            members: RefCell::default(),
+            members_database: Cell::new(None),
+        })
     }
 
     /// The entries from one place of a stream must come in order. `key` has the target's database.
@@ -105,6 +129,19 @@ impl SavedFiles {
             .expect("any entry is valid JSON");
         line.push(b'\n');
         self.write(section, &line, 1)
+    }
+
+    /// The members of a key must come in order. `key` has the target's database, and `addition` is the command that adds the member.
+    pub fn add_member(&self, key: &Key, position: usize, addition: &Cmd) -> Result<()> {
+        let mut members = self.members.borrow_mut();
+        let saved = members.entry(key.clone()).or_default();
+        if position < saved.end {
+            return Ok(());
+        }
+        *saved = SavedMembers { count: saved.count + 1, end: position + 1 };
+        let is_selected = self.members_database.replace(Some(key.database)) == Some(key.database);
+        let select = if is_selected { String::new() } else { format!("SELECT {}\n", key.database) };
+        self.write(Section::Members, (select + &line(addition)).as_bytes(), 1)
     }
 
     /// Must precede the entries of other streams under the same keys, which could look like repeats.
@@ -132,7 +169,7 @@ impl SavedFiles {
         Ok(())
     }
 
-    /// One line for each file.
+    /// One message for each file.
     pub fn describe(&self) -> Vec<String> {
         let line = |(section, file): (&Section, &SavedFile)| {
             let path = file.path.display();
@@ -149,6 +186,12 @@ impl SavedFiles {
                     "Saved the values and libraries that differed at the target: {}. To look at them, load them into an empty server: redis-cli --pipe < {path}",
                     human::count(file.items)
                 ),
+                Section::Members => format!(
+                    "Saved {} of lists and sorted sets that only the target had. They may be jobs that never reached the source, or jobs \
+                     that have run there since:{}\nTo add them to a cluster, delete the lines that you do not want, and run: redis-cli -h HOST -p PORT < {path}",
+                    counted(file.items, "member"),
+                    self.describe_members()
+                ),
                 Section::Groups => format!(
                     "Saved the groups and policies that only the target had: {}. To add them to a cluster, delete the lines that you do not want, and run: redis-cli -h HOST -p PORT < {path}",
                     human::count(file.items)
@@ -156,6 +199,16 @@ impl SavedFiles {
             }
         };
         self.open.borrow().iter().map(line).collect()
+    }
+
+    /// A line for each key, beginning with the largest.
+    fn describe_members(&self) -> String {
+        let members = self.members.borrow();
+        let mut keys = Vec::from_iter(members.iter());
+        keys.sort_by_key(|(_, saved)| Reverse(saved.count));
+        let lines =
+            keys.into_iter().map(|(key, saved)| format!("\n  {key}: {}", counted(saved.count, "member")));
+        Vec::from_iter(lines).concat()
     }
 
     fn create(&self, section: Section) -> Result<SavedFile> {
@@ -192,4 +245,28 @@ fn cannot_write(path: &Path, error: &io::Error) -> Fault {
         "cannot write {}: {error}. Nothing was deleted without being saved. Name another file with --save",
         path.display()
     ))
+}
+
+pub(crate) fn line(command: &Cmd) -> String {
+    let mut words = Vec::new();
+    for argument in command.args_iter() {
+        let Arg::Simple(bytes) = argument else { continue };
+        let escaped = bytes.escape_ascii().to_string();
+        let needs_quotes = escaped.is_empty() || escaped.contains([' ', '\\']);
+        words.push(if needs_quotes { format!("\"{escaped}\"") } else { escaped });
+    }
+    words.join(" ") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use redis::cmd;
+
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_word_of_one_line() {
+        let command = cmd("X").arg("{a}:b").arg("").arg("a b").arg("it's").arg(b"\"\nDEL\xff").take();
+        assert_eq!(line(&command).trim_end(), r#"X {a}:b "" "a b" "it\'s" "\"\nDEL\xff""#);
+    }
 }

@@ -1,8 +1,11 @@
 //! Saves a value of the target, before it is deleted or replaced there.
 
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
 use redis::cmd;
 
-use super::contents::Contents;
+use super::contents::{Contents, Kind, Member, QUEUE_KINDS};
 use super::read::Side;
 use super::write;
 use crate::fault::Result;
@@ -51,5 +54,41 @@ async fn write_unless_part_of(
             append(write::addition(key, target.kind, &page))?;
         }
     }
+    if job.arguments.standby && QUEUE_KINDS.contains(&target.kind) {
+        Box::pin(save_missing_members(job, key, source, target.kind)).await?;
+    }
     job.saved.write(Section::Values, &[], 1)
+}
+
+/// Saves the members that the source lacks, whatever their positions or scores. Equal items of a list count as different jobs.
+async fn save_missing_members(job: &Job<'_>, key: &Key, source: Option<&Contents>, kind: Kind) -> Result<()> {
+    let hasher = RandomState::new();
+    let mut at_source: HashMap<u64, u32> = HashMap::new();
+    if source.is_some_and(|source| source.kind == kind) {
+        let mut pages = Side::source(job).pages(key, kind)?;
+        while let Some(page) = pages.next().await? {
+            for member in page {
+                *at_source.entry(hasher.hash_one(&member.name)).or_default() += 1;
+            }
+        }
+    }
+    let at_target = Key { database: job.databases.at_target(key.database), name: key.name.clone() };
+    let mut pages = Side::target(job).pages(key, kind)?;
+    let mut position = 0;
+    while let Some(page) = pages.next().await? {
+        for Member { name, detail, .. } in page {
+            match at_source.get_mut(&hasher.hash_one(&name)).filter(|count| **count > 0) {
+                Some(count) => *count -= 1,
+                None => {
+                    let mut addition = key.command(if kind == Kind::List { "RPUSH" } else { "ZADD" });
+                    if let Some(score) = detail {
+                        addition.arg("NX").arg(score);
+                    }
+                    job.saved.add_member(&at_target, position, addition.arg(name))?;
+                }
+            }
+            position += 1;
+        }
+    }
+    Ok(())
 }

@@ -232,6 +232,8 @@ pub enum StandbyRequest {
     Read(Bytes, Vec<Bytes>),
     Stage(Bytes),
     Commit(Bytes),
+    /// Whether the source has an archive.
+    Archived(bool),
     Info,
     Promote {
         is_forced: bool,

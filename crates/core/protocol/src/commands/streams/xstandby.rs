@@ -1,4 +1,4 @@
-//! `XSTANDBY CHANGES|POINT|READ|FOLLOW|STAGE|COMMIT|RENAME|REPORT|INFO|PROMOTE|HELP ...`
+//! `XSTANDBY CHANGES|POINT|READ|FOLLOW|STAGE|COMMIT|RENAME|REPORT|ARCHIVED|INFO|PROMOTE|HELP ...`
 
 use std::collections::BTreeMap;
 
@@ -98,6 +98,15 @@ fn patterns(mut arguments: Arguments<'_>) -> Result<Vec<Bytes>, ReplyError> {
     (0..arguments.left()).map(|_| bytes(&mut arguments)).collect()
 }
 
+/// `XSTANDBY ARCHIVED YES|NO`
+pub(super) fn archived(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let is_archived = arguments.option("YES", 0);
+    if !is_archived && !arguments.option("NO", 0) {
+        return Err(ReplyError::Syntax);
+    }
+    Ok(request(StandbyRequest::Archived(is_archived)))
+}
+
 /// `XSTANDBY INFO`
 pub(super) fn info(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     arguments.end().map(|()| request(StandbyRequest::Info))
@@ -113,6 +122,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     crate::commands::help::reply(
         &arguments,
         &[
+            "ARCHIVED <YES|NO>",
+            "    Record whether the source has an archive, so that a promoted standby asks for one.",
             "CHANGES [<shard> <index>[@<stamp>] ...]",
             "    List the keys that have changed since an earlier reply.",
             "COMMIT <request>",

@@ -43,6 +43,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("ximport|identity", OWN),
     ("ximport|set", OWN),
     ("ximport|write", OWN),
+    ("xstandby|archived", OWN),
     ("xstandby|changes", OWN),
     ("xstandby|commit", OWN),
     ("xstandby|follow", OWN),

@@ -90,7 +90,7 @@ fn execute(change: &mut Change<'_>, write: &MultiKeyWrite) -> Result<Outcome, Re
 fn pop(change: &mut Change<'_>, Pop { keys, kind, end, count }: &Pop) -> Result<Outcome, Rejection> {
     let Some(key) = keys.iter().find(|key| change.keyspace.contains(key)) else {
         for key in keys.iter().filter(|_| *kind == ValueType::List) {
-            note_empty_pop(change, key);
+            note_empty_pop(change, key, *end);
         }
         return Ok(Outcome::NilArray);
     };
@@ -115,8 +115,9 @@ fn pop(change: &mut Change<'_>, Pop { keys, kind, end, count }: &Pop) -> Result<
     Ok(ValueOutcome::Mixed(reply).into())
 }
 
-fn note_empty_pop(change: &mut Change<'_>, key: &StreamKey) {
+fn note_empty_pop(change: &mut Change<'_>, key: &StreamKey, end: End) {
     if !change.keyspace.is_scratch {
+        change.keyspace.list_ends.record_pop(key, end);
         change.keyspace.list_flows.record(key, (0, 0), true, change.stamp);
     }
 }
@@ -129,7 +130,7 @@ fn move_item(
 ) -> Result<Outcome, Rejection> {
     let index = if from_end == End::Front { 0 } else { -1 };
     let Outcome::Bytes(item) = read(change, from, ValueRead::List(ListRead::Index(index)))? else {
-        note_empty_pop(change, from);
+        note_empty_pop(change, from, from_end);
         return Ok(Outcome::Nil);
     };
     let push = if to_end == End::Front { ListWrite::PushFront } else { ListWrite::PushBack };

@@ -74,5 +74,7 @@ pub const HOLDS_POINT: u8 = 66;
 pub const STAGED_POINT: u8 = 67;
 pub const STAGED_REMOVAL: u8 = 68;
 pub const STAGED_EDITS: u8 = 69;
-// The tags from here on need `versions::MIGRATED_SCRIPT_TIME`.
+// The tags from here on need `versions::MIGRATED_SCRIPT_TIME` or `versions::JOINED_COLLECTIONS`.
 pub const IMAGE_SCRIPT_TIME: u8 = 70;
+pub const MERGED_COLLECTIONS: u8 = 71;
+pub const IMAGE_MERGED_COLLECTIONS: u8 = 72;

@@ -17,7 +17,7 @@ fn queue() -> Shards {
     shards
 }
 
-fn back_up(shards: &Shards) -> (Load, Merge) {
+pub(super) fn back_up(shards: &Shards) -> (Load, Merge) {
     let snapshot = shards.both[0].fresh.snapshot();
     let image = snapshot.stream_images().find(|image| image.key == key("j")).expect("the stream");
     let mut records = Vec::new();

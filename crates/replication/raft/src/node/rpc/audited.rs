@@ -30,6 +30,7 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         Command::RemoveShard(shard) => ("cluster recover", format!("shard {shard}")),
         Command::RecordBackup(_) => ("backup end", String::new()),
         Command::Archive(ArchiveChange::Forget) => ("archive forget", String::new()),
+        Command::Archive(ArchiveChange::AcknowledgeLoss) => ("archive acknowledge", String::new()),
         Command::BeginRestore(id) => ("restore begin", format!("{id:016x}")),
         Command::EndRestore(id) => ("restore end", format!("{id:016x}")),
         Command::SetSettings(values) if values.is_empty() => return None,
@@ -56,7 +57,9 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         | Command::FindScript(_)
         | Command::Standby(_)
         | Command::NoteStandby(_)
-        | Command::Archive(ArchiveChange::Report { .. })
+        | Command::Archive(
+            ArchiveChange::Report { .. } | ArchiveChange::FailStart { .. } | ArchiveChange::Expect { .. },
+        )
         | Command::MarkBootstrapped(_)
         | Command::TakeSteps { .. }
         | Command::Join { .. }

@@ -1,18 +1,19 @@
-//! Checks that the files of the present chain are intact, and deletes old ones.
+//! Lists the whole archive, finds out what its closed chains can restore, and deletes old files.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::ops::Bound;
 use std::time::Duration;
 
 use anyhow::Context;
-use rivermark_output::{say, say_err};
+use rivermark_cluster::archive::ChainState;
+use rivermark_output::say;
 use rivermark_types::UnixMillis;
 use tokio::time::{Instant, sleep};
 
 use super::{Archiver, UNCHANGED_POINT_INTERVAL, note};
-use crate::archive::format::{BadFile, Defect, Name, Part, Sequence};
+use crate::archive::format::Name;
 use crate::archive::index::{Index, in_parallel};
+use crate::archive::inventory::survey;
 use crate::archive::retention::expired_files;
 use crate::archive::source::Source;
 use crate::archive::store::Store;
@@ -22,123 +23,79 @@ use crate::report::counted;
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(30);
 /// The time between two listings is at least this many times as long as one has taken.
 const MAINTENANCE_INTERVAL_FACTOR: u32 = 100;
+/// How often the archiver finds out which chains have moved to cold storage.
+const BASES_READ_EVERY: Duration = Duration::from_secs(3600);
+/// A bucket lists so many files in one response.
+const PAGE_FILES: usize = 1000;
 const DELETIONS_AT_ONCE: usize = 16;
-/// Each round reads about so much of the chain back. Reading from a bucket can cost money.
-const SCRUB_BYTES_MAX: u64 = 4 << 20;
-const SCRUB_FILES_MAX: usize = 64;
-/// From the end of one scrub to the beginning of the next.
-const SCRUB_PAUSE: Duration = Duration::from_secs(6 * 3600);
-
-/// How far the present chain has been read back.
-struct Scrub {
-    last_file: Option<Name>,
-    due: Instant,
-}
 
 impl<S: Source> Archiver<'_, S> {
     pub(super) async fn maintain_forever(&self) -> Infallible {
-        let mut bases = BTreeMap::new();
-        let mut scrub = Scrub { last_file: None, due: Instant::now() };
+        let mut bases_read_at = Instant::now();
         let mut failures = 0;
-        sleep(self.options.interval.min(MAINTENANCE_INTERVAL)).await;
         loop {
-            let began = Instant::now();
-            let checked = self.check_files(&mut scrub).await;
-            let pause = (began.elapsed() * MAINTENANCE_INTERVAL_FACTOR)
-                .clamp(MAINTENANCE_INTERVAL, UNCHANGED_POINT_INTERVAL);
-            if checked.is_err() {
-                // The archive may be gone, so even an idle cluster's archive is complete only if a point can be stored.
-                self.state.borrow_mut().must_store_at = None;
+            let reads_bases = bases_read_at.elapsed() >= BASES_READ_EVERY;
+            let result = self.maintain(reads_bases).await;
+            if reads_bases && result.is_ok() {
+                bases_read_at = Instant::now();
             }
-            let result = match (checked, self.options.keep_days) {
-                (Ok(Some((index, unused))), Some(days)) => {
-                    self.delete_old_files(index, unused, &mut bases, days).await
-                }
-                (checked, _) => checked.map(drop),
-            };
             failures = if result.is_ok() { 0 } else { failures + 1 };
-            match result {
-                Ok(()) => self.state.borrow_mut().maintenance_problem.clear(),
+            match &result {
+                Ok(_) => self.state.borrow_mut().maintenance_problem.clear(),
                 Err(error) if failures > 1 => {
                     note(&mut self.state.borrow_mut().maintenance_problem, format!("{error:#}"))
                 }
                 Err(_) => {}
             }
-            sleep(if failures == 0 { pause } else { MAINTENANCE_INTERVAL }).await;
+            let pause = result.unwrap_or_default() * MAINTENANCE_INTERVAL_FACTOR;
+            sleep(pause.clamp(MAINTENANCE_INTERVAL, UNCHANGED_POINT_INTERVAL)).await;
         }
     }
 
-    /// If the present chain is intact, returns the archive's files, and the parts that failed attempts have left in that chain.
-    async fn check_files(&self, scrub: &mut Scrub) -> anyhow::Result<Option<(Index, Vec<Name>)>> {
-        let Some((next, files)) =
-            self.state.borrow().chain.as_ref().map(|chain| (chain.next.sequence, chain.files.clone()))
-        else {
-            return Ok(None);
+    /// Returns how long the listing has taken.
+    async fn maintain(&self, reads_bases: bool) -> anyhow::Result<Duration> {
+        // The listing may miss files of the chains that are still being written.
+        let closed_below = {
+            let state = self.state.borrow();
+            state.open_chain().unwrap_or(state.last_chain + 1)
         };
+        let began = Instant::now();
         let index = self.output.with_store(Index::list).await?;
-        let (index, bad) = match files.keys().find(|name| !index.0.contains_key(name)) {
-            Some(&name) => (index, Some(BadFile { name, defect: Defect::Missing })),
-            None => {
-                let batch = scrub.next_files(&files);
-                let check = move |store: &dyn Store| {
-                    let results = in_parallel(&batch, |(name, part)| index.check(store, *name, *part));
-                    let bad =
-                        results.into_iter().find_map(Result::err).map(anyhow::Error::downcast).transpose()?;
-                    Ok((index, bad))
-                };
-                self.output.with_store(check).await?
-            }
-        };
-        let mut state = self.state.borrow_mut();
-        if state.last_chain != next.chain {
-            return Ok(None);
+        let listing_time = began.elapsed();
+        let index = self.update_inventory(index, closed_below, reads_bases).await?;
+        if let Some(days) = self.options.keep_days {
+            self.delete_old_files(&index, days).await?;
         }
-        let listed_chain = index.chain_before(u32::MAX).unwrap_or(0);
-        if let Some(bad) = bad {
-            say_err!("warning: {bad}, so a new chain begins");
-        } else if listed_chain > next.chain && state.next_base.is_none() {
-            // A base of an earlier archiver has arrived late, and a restore would take it for the latest point.
-            state.last_chain = listed_chain;
-        } else {
-            let unused = index
-                .files_of(next.chain)
-                .filter(|name| name.sequence < next && !files.contains_key(name))
-                .collect();
-            return Ok(Some((index, unused)));
-        }
-        state.chain = None;
-        self.chain_changed.notify_one();
-        Ok(None)
+        Ok(listing_time)
     }
 
-    /// `bases` remembers the times of those that were intact.
-    async fn delete_old_files(
+    async fn update_inventory(
         &self,
         index: Index,
-        mut unused: Vec<Name>,
-        bases: &mut BTreeMap<u32, UnixMillis>,
-        days: u32,
-    ) -> anyhow::Result<()> {
-        // Both clocks must say that a chain is old.
-        let time =
-            self.state.borrow().last.as_ref().map_or(UnixMillis::default(), |(last, _)| last.time.min(now()));
-        let mut known = bases.clone();
-        let decide = move |store: &dyn Store| {
-            known.retain(|chain, _| index.0.contains_key(&Sequence::base_of(*chain).file()));
-            let unknown: Vec<_> =
-                index.points().filter(|it| it.is_base() && !known.contains_key(&it.chain)).collect();
-            known.extend(
-                index
-                    .headers(store, &unknown)?
-                    .into_iter()
-                    .flatten()
-                    .map(|base| (base.sequence.chain, base.time)),
-            );
-            let expired = expired_files(&index, &known, time, days);
-            Ok((known, expired))
-        };
-        let (known, mut expired) = self.output.with_store(decide).await?;
-        *bases = known;
+        closed_below: u32,
+        reads_bases: bool,
+    ) -> anyhow::Result<Index> {
+        let known = self.state.borrow().chains.clone();
+        let read =
+            move |store: &dyn Store| Ok((survey(store, &index, closed_below, &known, reads_bases)?, index));
+        let (mut chains, index) = self.output.with_store(read).await?;
+        let mut state = self.state.borrow_mut();
+        // After a conflict, the archiver may have opened one of those chains again.
+        let first_kept = state.open_chain().map_or(closed_below, |open| open.min(closed_below));
+        chains.append(&mut state.chains.split_off(&first_kept));
+        state.chains = chains;
+        state.is_listed = true;
+        state.is_large = index.0.len() > PAGE_FILES;
+        state.inventory_changes += 1;
+        self.has_news.notify_one();
+        Ok(index)
+    }
+
+    async fn delete_old_files(&self, index: &Index, days: u32) -> anyhow::Result<()> {
+        let Some((mut expired, mut unused)) = self.files_to_delete(index, days) else { return Ok(()) };
+        let mut expiring = Vec::from_iter(expired.iter().map(|name| name.sequence.chain));
+        expiring.dedup();
+        self.announce_deletion(&expiring).await;
         let count = expired.len() as u64;
         expired.append(&mut unused);
         let delete = move |store: &dyn Store| {
@@ -158,26 +115,45 @@ impl<S: Source> Archiver<'_, S> {
         }
         Ok(())
     }
-}
 
-impl Scrub {
-    fn next_files(&mut self, files: &BTreeMap<Name, Part>) -> Vec<(Name, Part)> {
-        let mut batch = Vec::new();
-        if Instant::now() < self.due {
-            return batch;
+    /// Returns the files that have expired, and the parts that failed attempts have left in the present chain. `None` unless that chain's
+    /// base is intact.
+    fn files_to_delete(&self, index: &Index, days: u32) -> Option<(Vec<Name>, Vec<Name>)> {
+        let state = self.state.borrow();
+        let open = state.chain.as_ref()?;
+        let next = open.next.sequence;
+        let mut of_base = open.files.iter().filter(|(name, _)| name.sequence.is_base());
+        if of_base.any(|(name, file)| index.0.get(name) != Some(&file.bytes)) {
+            return None;
         }
-        let mut bytes = 0;
-        for (&name, &part) in
-            files.range((self.last_file.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
-        {
-            if bytes >= SCRUB_BYTES_MAX || batch.len() == SCRUB_FILES_MAX {
-                return batch;
+        // Both clocks must say that a chain is old.
+        let time = state.last.as_ref()?.0.time.min(now());
+        let bases = state.chains.values().filter(|chain| chain.began_at != UnixMillis::default());
+        let bases = bases.filter(|chain| chain.points > 0 || chain.state == ChainState::Cold);
+        let bases = BTreeMap::from_iter(bases.map(|chain| (chain.number, chain.began_at)));
+        let unused =
+            index.files_of(next.chain).filter(|name| name.sequence < next && !open.files.contains_key(name));
+        Some((expired_files(index, &bases, time, days), unused.collect()))
+    }
+
+    /// The cluster would take a deletion that it does not know of for a loss, even if only the next archiver finds it.
+    async fn announce_deletion(&self, chains: &[u32]) {
+        if chains.is_empty() {
+            return;
+        }
+        let announced = {
+            let mut state = self.state.borrow_mut();
+            for number in chains {
+                if let Some(chain) = state.chains.get_mut(number) {
+                    chain.state = ChainState::Expiring;
+                }
             }
-            bytes += part.bytes;
-            batch.push((name, part));
-            self.last_file = Some(name);
+            state.inventory_changes += 1;
+            state.inventory_changes
+        };
+        self.has_news.notify_one();
+        while self.state.borrow().reported_changes < announced {
+            self.report_accepted.notified().await;
         }
-        *self = Self { last_file: None, due: Instant::now() + SCRUB_PAUSE };
-        batch
     }
 }

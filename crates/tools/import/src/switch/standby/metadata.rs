@@ -8,7 +8,7 @@ use rivermark_standby::Session;
 use crate::fault::{Fault, Result};
 use crate::job::saved::Section;
 use crate::job::{Job, Writer};
-use crate::model::{Key, Name, bytes, list};
+use crate::model::{Info, Key, Name, bytes, count, list};
 use crate::progress::note;
 use crate::queues::suspension::note_once;
 use crate::read;
@@ -31,6 +31,20 @@ pub(super) async fn copy(job: &Job<'_>, live: &Live, session: &Session) -> Resul
     let writer = Writer::new(job, key);
     for command in commands {
         writer.apply(vec![command]).await?;
+    }
+    copy_archive_expectation(&live.server, &job.target).await
+}
+
+/// A promoted standby has no archive. Its status says so if its source had one.
+async fn copy_archive_expectation(source: &Server, target: &Server) -> Result<()> {
+    let is_archived = async |server: &Server| {
+        Info::parse(server.send(cmd("XSTANDBY").arg("INFO")).await?)?.optional("archived", count)
+    };
+    // The previous release does not say it.
+    if let (Some(wanted), Some(present)) = (is_archived(source).await?, is_archived(target).await?)
+        && wanted != present
+    {
+        target.send(cmd("XSTANDBY").arg("ARCHIVED").arg(if wanted > 0 { "YES" } else { "NO" })).await?;
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! Saves the groups and policies that a resync is about to remove or change, as commands that a person can read and redis-cli can run.
 
-use redis::{Arg, Cmd, cmd};
+use redis::cmd;
 use rivermark_types::EntryId;
 
 use crate::fault::Result;
 use crate::job::Job;
-use crate::job::saved::Section;
+use crate::job::saved::{Section, line};
 use crate::model::{Key, local_ms};
 use crate::{plan, read};
 
@@ -53,26 +53,4 @@ pub(super) async fn save_default_policies(job: &Job<'_>) -> Result<()> {
         job.saved.write(Section::Groups, line(&default.command()).as_bytes(), 1)?;
     }
     Ok(())
-}
-
-fn line(command: &Cmd) -> String {
-    let mut words = Vec::new();
-    for argument in command.args_iter() {
-        let Arg::Simple(bytes) = argument else { continue };
-        let escaped = bytes.escape_ascii().to_string();
-        let needs_quotes = escaped.is_empty() || escaped.contains([' ', '\\']);
-        words.push(if needs_quotes { format!("\"{escaped}\"") } else { escaped });
-    }
-    words.join(" ") + "\n"
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_stays_one_word_of_one_line() {
-        let command = cmd("X").arg("{a}:b").arg("").arg("a b").arg("it's").arg(b"\"\nDEL\xff").take();
-        assert_eq!(line(&command).trim_end(), r#"X {a}:b "" "a b" "it\'s" "\"\nDEL\xff""#);
-    }
 }
