@@ -89,12 +89,12 @@ const MAP: &[(&str, &[&str])] = &[
     (
         "backup",
         &[
-            "audit", "types", "input", "commands", "stream", "cluster", "fs", "wire", "raft", "output",
-            "inspect", "standby",
+            "audit", "types", "input", "commands", "stream", "cluster", "fs", "wire", "raft", "shards",
+            "output", "inspect", "standby",
         ],
     ),
     ("import", &["output", "commands", "dial", "input", "inspect", "protocol", "rdb", "standby", "types"]),
-    ("standby", &["types", "commands"]),
+    ("standby", &["types", "commands", "tasks"]),
     ("inspect", &["types", "commands", "stream", "cluster", "wire", "input", "output"]),
     ("console", &["types", "wire", "inspect", "output"]),
     ("resp", &[]),

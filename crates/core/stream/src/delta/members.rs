@@ -8,10 +8,11 @@ use std::ops::Range;
 use rivermark_commands::codec::WireValue;
 use rivermark_types::EntryId;
 
-use super::summary::SPANS_MAX;
 use crate::digest::Digest;
 use crate::value::Value;
 
+/// About as many spans as this make up a long stream or a large collection. One that differs is sent whole.
+pub(super) const SPANS_MAX: usize = 4096;
 /// A span's summary takes about a hundredth of this.
 const SPAN_BYTES_MIN: usize = 2048;
 

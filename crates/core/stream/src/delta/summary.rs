@@ -6,7 +6,7 @@ use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{EntryId, StreamKey};
 
 use super::edit::Edit;
-use super::members;
+use super::members::{self, SPANS_MAX};
 use super::state::stream_edits;
 use crate::digest::Digest;
 use crate::keyspace::identity_of;
@@ -14,9 +14,6 @@ use crate::keyspace::object::ObjectRef;
 use crate::stream::Stream;
 use crate::stream::row::Row;
 use crate::value::edit::ValueEdit;
-
-/// About as many spans as this make up a long stream or a large collection. One that differs is sent whole.
-pub(super) const SPANS_MAX: usize = 4096;
 
 pub(super) fn summarize(
     key: &StreamKey,
