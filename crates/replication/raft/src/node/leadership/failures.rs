@@ -13,6 +13,8 @@ const FIRST_HOLD: Duration = Duration::from_secs(10);
 /// After a repeat. At whatever interval a node fails, it then causes at most three elections in two minutes: it loses its shard,
 /// gets it back, and loses it again.
 const REPEAT_HOLD: Duration = Duration::from_secs(60);
+/// After repeated restarts. It does not grow, because people who test failovers kill the same node again and again, and wait for it to lead.
+const RESTART_HOLD: Duration = Duration::from_secs(45);
 const HOLD_MAX: Duration = Duration::from_secs(8 * 60);
 /// A failure is a repeat if it begins within this time after the last hold.
 pub(crate) const REPEAT_WITHIN: Duration = Duration::from_secs(2 * 60);
@@ -51,7 +53,8 @@ impl Failure {
     /// How long a node is passed over after this many failures in a row, of which this is the last.
     fn hold(self, count: u32) -> Duration {
         if count > 1 && !mutants::is_on(Mutant::ForgetFailures) {
-            return REPEAT_HOLD.saturating_mul(2_u32.saturating_pow(count - 2)).min(HOLD_MAX);
+            let hold_max = if self == Self::Restarted { RESTART_HOLD } else { HOLD_MAX };
+            return REPEAT_HOLD.saturating_mul(2_u32.saturating_pow(count - 2)).min(hold_max);
         }
         match self {
             // Such a node often recovers only because it has stopped leading.
@@ -88,7 +91,7 @@ struct Streak {
 impl FailureRecord {
     /// A failure that lasts must be reported again and again. The hold begins when it is over.
     pub(crate) fn note(&mut self, failure: Failure, now: Instant) {
-        let count = match self.streak {
+        let count = match self.streak.filter(|streak| streak.last != Failure::Restarted) {
             Some(streak) if now < streak.last_at + SAME_FAILURE_WITHIN => streak.count,
             Some(streak) if now < streak.held_until + REPEAT_WITHIN => streak.count.saturating_add(1),
             _ => 1,
@@ -166,7 +169,7 @@ mod tests {
         };
         assert_eq!(
             [after(1, 0), after(2, 0), after(2, 5), after(3, 5)],
-            [None, Some(60), Some(55), Some(120)]
+            [None, Some(45), Some(40), Some(45)]
         );
     }
 
