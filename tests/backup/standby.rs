@@ -57,6 +57,7 @@ fn backups_of_a_standby_have_whole_transactions_and_the_time_of_its_last_point()
     let restored = operator.succeeds(&target, "restore stopped later --into chain:", "");
     assert_eq!(stated_time(&restored), stated_time(&first));
     standby.kill(0);
+    standby.wait_for_exit(0);
     let directory = standby.data().join("node-1");
     let rescued = operator.succeeds(&source, &format!("backup --folder {} rescued", directory.display()), "");
     assert_eq!(stated_time(&rescued), stated_time(&first));

@@ -106,7 +106,9 @@ class Site:
         self.renew("first")
 
     def renew(self, token: str) -> None:
-        self.keys.write_text(f"[default]\naws_access_key_id=id\naws_secret_access_key=secret\naws_session_token={token}")
+        self.keys.write_text(
+            f"[default]\naws_access_key_id=id\naws_secret_access_key=secret\naws_session_token={token}"
+        )
         Bucket.tokens = {token}
 
     def run(self, *words: str, **variables: str) -> tuple[int, str]:

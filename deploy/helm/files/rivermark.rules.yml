@@ -53,6 +53,22 @@ groups:
           summary: "Writes are refused with OOM{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Trim streams, or add memory or disk space. `rivermark cluster status` names the nodes, the shards and the limit."
 
+      - alert: RivermarkClientsUnserved
+        expr: max by (cluster, kind) (rivermark_cluster_findings{kind=~"unserved-.*"}) > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Clients are refused or kept waiting: {{ $labels.kind }}{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "`rivermark cluster status` names the node, the users and the fix."
+
+      - alert: RivermarkCredentialsWrong
+        expr: max by (cluster, kind) (rivermark_cluster_hints{kind=~"open-port|passwords-differ|password-overridden"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A password or the cluster secret does not protect the data: {{ $labels.kind }}{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "`rivermark cluster status` names the nodes and the fix."
+
       - alert: RivermarkReplicaBehind
         expr: rivermark_replica_committed_index - rivermark_replica_applied_index > 10000
         for: 5m
