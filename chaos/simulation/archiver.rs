@@ -31,6 +31,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(400);
 const LAST_POINTS_FOR: Duration = Duration::from_secs(1);
 /// How long the status may call an archive healthy whose latest point cannot be restored.
 const UNNOTICED_MAX: Duration = Duration::from_secs(60);
+/// An archiver reads its chain back soon after its start. Only a listing shows the damage that comes later.
+const FIRST_SCRUB_WITHIN: Duration = Duration::from_secs(25);
 const RESTORED_PREFIX: &str = "archived:";
 
 /// What the run wants of the archiver.
@@ -159,6 +161,9 @@ impl Archiver<'_> {
     async fn damage_and_recover(&self) -> Result<()> {
         let earlier = self.archive.point_count();
         wait_until(|| self.archive.point_count() > earlier).await;
+        if rand::random_ratio(1, 3) {
+            sleep(FIRST_SCRUB_WITHIN).await;
+        }
         let name = self.archive.damage();
         note(format!("{name} is damaged"));
         let damaged_at = Instant::now();
