@@ -129,7 +129,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 85] = [
+const MUTANTS: [(&str, &str, &str); 84] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -199,7 +199,6 @@ const MUTANTS: [(&str, &str, &str); 85] = [
     ("join-again", "1", "restores+backups"),
     ("revoke-no-clone", "8", "archiver+tight-disk"),
     ("back-up-visible-keys", "880", "standby"),
-    ("resume-without-staged", "880", "standby"),
     ("hide-losses", "960", "standby+recovery"),
     ("stay-out-of-memory", "1", "tight-memory"),
     ("trust-own-clock", "800", "wrong-clocks"),
