@@ -8,8 +8,6 @@ use crate::commands::{CommandGroup, CommandSpec, table};
 
 /// The beginnings of errors that cannot occur in a script, which runs against a healthy cluster with default settings.
 const NOT_IN_SCRIPTS: &[&str] = &[
-    // The scripts share a cluster, which one of them promotes.
-    "ERR this cluster is not a standby",
     // It needs a wrong clock.
     "ERR the standby's time is ahead",
     // The nodes have different configurations.
