@@ -63,6 +63,7 @@ const RUNS: [(&str, &[&str]); 8] = [
             "880:broken-paths+values",
             "881:unserved-clients",
             "882:flapping",
+            "32001:flapping",
             "883:overload+scripts",
         ],
     ),

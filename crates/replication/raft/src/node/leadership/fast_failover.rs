@@ -5,6 +5,9 @@
 //! the survivors compare their last log ids, and the one with the longest log campaigns immediately. Its vote request
 //! is marked as a leadership transfer, so that voters grant it although the lease has not expired.
 //!
+//! A replica campaigns only if a majority has answered it. One that is cut off by a firewall is refused by every node. Its campaign
+//! would only raise its term, and depose a working leader when it returns.
+//!
 //! Of two replicas with equal logs, one that is stalled or has failed recently leaves the campaign to the fitter one. If that one
 //! fails, the election timeout follows.
 //!
@@ -38,6 +41,8 @@ use crate::type_config::{LogId, TypeConfig, Vote};
 
 /// How long the other replicas may take to report their last log id.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(50);
+/// How long they may take if too few have answered at first, as over a slow network.
+const SLOW_RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// How much later each further candidate begins than the one before it, so that votes are not split.
 const CANDIDATE_STAGGER: Duration = Duration::from_millis(100);
 
@@ -94,7 +99,7 @@ async fn campaign_if_first(
     }
     others.retain(|other| other.node() != gone);
     let Some(own) = log_position(&replica).await else { return };
-    let answers = pre_vote_all(&replica, &others, question(&replica)).await;
+    let Some(answers) = ask_majority(&replica, &others).await else { return };
     if replica.network.check_watermark(None).is_err() {
         return;
     }
@@ -111,6 +116,22 @@ async fn campaign_if_first(
     }
     tracing::info!(shard = %replica.shard(), %gone, ahead, "the leader's process has exited; starting an election immediately");
     campaign(&replica, own.vote).await;
+}
+
+/// Asks the other voters for their last log ids. `None` unless those that answer are a majority with this replica.
+async fn ask_majority(
+    replica: &Replica,
+    others: &BTreeSet<ReplicaId>,
+) -> Option<Vec<(ReplicaId, VoteResponse<TypeConfig>)>> {
+    let (members, _) = replica.members();
+    for timeout in [RESPONSE_TIMEOUT, SLOW_RESPONSE_TIMEOUT] {
+        let answers = pre_vote_all(replica, others, question(replica), timeout).await;
+        let reached = answers.iter().map(|(other, _)| *other).chain([replica.id]).collect();
+        if is_majority(&members.voters, &reached) {
+            return Some(answers);
+        }
+    }
+    None
 }
 
 /// A voter that has survived its leader. The greatest campaigns first.
@@ -165,7 +186,8 @@ pub(crate) async fn lead_as_learner(replica: Arc<Replica>) {
     let Some(own) = log_position(&replica).await else { return };
     let vote = Vote::new(own.vote.leader_id.term + 1, replica.id);
     let voters: BTreeSet<ReplicaId> = members.voters.iter().flatten().copied().collect();
-    let answers = pre_vote_all(&replica, &voters, VoteRequest::new(vote, own.last_log_id)).await;
+    let answers =
+        pre_vote_all(&replica, &voters, VoteRequest::new(vote, own.last_log_id), RESPONSE_TIMEOUT).await;
     let answers: Vec<_> =
         answers.into_iter().map(|(voter, answer)| (voter, answer.vote_granted, answer.last_log_id)).collect();
     if !is_needed(own.last_log_id, &members.voters, &answers) {
@@ -190,14 +212,14 @@ async fn pre_vote_all(
     replica: &Replica,
     others: &BTreeSet<ReplicaId>,
     question: VoteRequest<TypeConfig>,
+    timeout: Duration,
 ) -> Vec<(ReplicaId, VoteResponse<TypeConfig>)> {
     let calls = others.iter().map(|other| {
         let question =
             convert::vote_request_to_wire(question.clone(), replica.network.target_with_watermark(*other));
         async move {
             let mut client = RaftClient::new(replica.network.peers.control(other.node())?);
-            let answer =
-                tokio::time::timeout(RESPONSE_TIMEOUT, client.pre_vote(question)).await.ok()?.ok()?;
+            let answer = tokio::time::timeout(timeout, client.pre_vote(question)).await.ok()?.ok()?;
             let answer = answer.into_inner();
             replica.network.check_watermark(answer.ack_watermark).ok()?;
             Some((*other, convert::vote_response_from_wire(answer).ok()?))
