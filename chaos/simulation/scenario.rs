@@ -4,6 +4,7 @@
 //! healthy again, so that later faults can tell which losses a shard tolerates.
 
 mod addresses;
+mod backlogs;
 mod changes;
 mod client;
 mod clocks;
@@ -80,6 +81,7 @@ pub enum Scenario {
     UnservedClients,
     Flapping,
     Overload,
+    Backlogs,
 }
 
 impl Scenario {
@@ -102,7 +104,7 @@ impl Scenario {
             Self::LearnerAhead => ClusterSpec { nodes: 4, replication: 3, ..spec },
             Self::Corruption => ClusterSpec { scrubs: true, ..spec },
             Self::ShardOutage => ClusterSpec { nodes: 4, replication: 3, shards: spec.shards.max(2), ..spec },
-            Self::Rollback => ClusterSpec { nodes: 3, replication: 3, ..spec },
+            Self::Rollback | Self::Backlogs => ClusterSpec { nodes: 3, replication: 3, ..spec },
             Self::HistoryPowerCuts | Self::HungDisks => ClusterSpec { history: spec.history.cold(), ..spec },
             Self::HistoryRot => ClusterSpec { history: spec.history.cold(), scrubs: true, ..spec },
             Self::HiddenDamage | Self::RecoveryWithHiddenDamage => {
@@ -176,6 +178,7 @@ impl Scenario {
             Self::UnservedClients => service::leave_clients_unserved(world),
             Self::Flapping => service::flap(world),
             Self::Overload => service::overload_all_nodes(world),
+            Self::Backlogs => backlogs::report_across_a_failover(world),
             Self::OldCluster => old_cluster::replace_all_nodes(world),
         }?;
         heal(world)

@@ -225,13 +225,47 @@ tests:
       - { series: 'rivermark_oldest_queue_stall_timestamp_seconds{instance="a", shard="3"}', values: 1+60x40 }
     alert_rule_test:
       - { alertname: RivermarkQueueStalled, eval_time: 15m, exp_alerts: [] }
+      - { alertname: RivermarkWorkersGone, eval_time: 31m, exp_alerts: [] }
+      - alertname: RivermarkWorkersGone
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: { severity: critical, shard: "1" }
+            exp_annotations:
+              summary: "Jobs wait in shard 1, and no worker has taken one for 30 minutes"
+              description: "`rivermark queues` names the queue. Start or restart its workers."
       - alertname: RivermarkQueueStalled
         eval_time: 16m
         exp_alerts:
           - exp_labels: { severity: warning, shard: "1" }
             exp_annotations:
-              summary: "A list in shard 1 grows, and nobody has taken from it for 10 minutes"
-              description: "`rivermark queues` shows the list as stalled. Restart its workers, or remove it with `rivermark delete value`."
+              summary: "Jobs wait in shard 1, and no worker has taken one for 10 minutes"
+              description: "`rivermark queues` names the queue. Start or restart its workers. If they are all busy, add more."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_queue_states{instance="a", shard="1", state="stalled"}', values: 1x20 }
+      - { series: 'rivermark_queue_states{instance="a", shard="1", state="behind"}', values: 1x20 }
+      - { series: 'rivermark_queue_states{instance="a", shard="2", state="behind"}', values: 1x9 0x10 }
+      - { series: 'rivermark_queue_states{instance="a", shard="2", state="paused"}', values: 1x20 }
+      - { series: 'rivermark_queue_problem{instance="a", shard="1", state="stalled", db="db0", key="celery"}', values: 1x20 }
+      - { series: 'rivermark_queue_problem{instance="a", shard="1", state="behind", db="db2", key="rq:queue:mail"}', values: 1x20 }
+    alert_rule_test:
+      - { alertname: RivermarkQueueStalled, eval_time: 9m, exp_alerts: [] }
+      - { alertname: RivermarkQueueGrows, eval_time: 14m, exp_alerts: [] }
+      - alertname: RivermarkQueueStalled
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "Jobs wait in shard 1, and no worker has taken one for 10 minutes"
+              description: "`rivermark queues` names the queue `celery` (db0). Start or restart its workers. If they are all busy, add more."
+      - alertname: RivermarkQueueGrows
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "The backlog of a queue in shard 1 keeps growing"
+              description: "`rivermark queues` names the queue `rq:queue:mail` (db2). Add workers, or make them faster."
 
   - interval: 1m
     input_series:

@@ -222,15 +222,44 @@ groups:
           summary: "An entry in shard {{ $labels.shard }} has waited for more than 15 minutes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups --sort wait` names the group, and its page in the console says what the entries wait for."
 
+      # Workers that are all busy with long jobs look stalled too, so this waits longer than RivermarkConsumersStopped. The second
+      # condition is for nodes of an earlier release. The description names the queues that match `metrics-streams`.
       - alert: RivermarkQueueStalled
         expr: >-
-          time() - max by (cluster, shard) (rivermark_oldest_queue_stall_timestamp_seconds > 0) > 10 * 60
+          (sum by (cluster, shard) (rivermark_queue_states{state="stalled"}) > 0
+          or time() - max by (cluster, shard) (rivermark_oldest_queue_stall_timestamp_seconds > 0) > 5 * 60)
           unless on (cluster) rivermark_standby
-        for: 5m
+        for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A list in shard {{ $labels.shard }} grows, and nobody has taken from it for 10 minutes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
-          description: "`rivermark queues` shows the list as stalled. Restart its workers, or remove it with `rivermark delete value`."
+          summary: "Jobs wait in shard {{ $labels.shard }}, and no worker has taken one for 10 minutes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: >-
+            `rivermark queues` names the queue{{ range printf "rivermark_queue_problem{cluster=%q,shard=%q,state=%q}" $labels.cluster $labels.shard "stalled" | query }} `{{ .Labels.key }}` ({{ .Labels.db }}){{ end }}.
+            Start or restart its workers. If they are all busy, add more.
+
+      - alert: RivermarkWorkersGone
+        expr: >-
+          time() - min by (cluster, shard) (rivermark_oldest_queue_stall_timestamp_seconds > 0) > 30 * 60
+          unless on (cluster) rivermark_standby
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Jobs wait in shard {{ $labels.shard }}, and no worker has taken one for 30 minutes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: >-
+            `rivermark queues` names the queue{{ range printf "rivermark_queue_problem{cluster=%q,shard=%q,state=%q}" $labels.cluster $labels.shard "stalled" | query }} `{{ .Labels.key }}` ({{ .Labels.db }}){{ end }}.
+            Start or restart its workers.
+
+      - alert: RivermarkQueueGrows
+        expr: >-
+          sum by (cluster, shard) (rivermark_queue_states{state="behind"}) > 0
+          unless on (cluster) rivermark_standby
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backlog of a queue in shard {{ $labels.shard }} keeps growing{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: >-
+            `rivermark queues` names the queue{{ range printf "rivermark_queue_problem{cluster=%q,shard=%q,state=%q}" $labels.cluster $labels.shard "behind" | query }} `{{ .Labels.key }}` ({{ .Labels.db }}){{ end }}.
+            Add workers, or make them faster.
 
       - alert: RivermarkEntriesStuck
         expr: >-

@@ -97,6 +97,8 @@ fn the_console_opens_alerts_fire_and_every_panel_has_data() {
         "XGROUP CREATE mail senders $",
         "XGROUP SETPOLICY mail senders ACKWAIT 1h DEADLETTER dead",
         "XNACK mail senders FATAL IDS 1 1 FORCE",
+        "RPUSH jobs a b",
+        "LPOP jobs",
     ] {
         assert!(!router.command(&line.split(' ').collect::<Vec<_>>()).expect("an answer").is_error());
     }

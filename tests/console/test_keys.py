@@ -77,13 +77,15 @@ def test_a_queue_is_shown_and_deleted(page: Browser, nodes: Nodes, db: Redis) ->
     db.rpush(queue, *['{"to":"ann","tries":[1]}'] * 438)
     db.eval("return redis.call('LPOP', KEYS[1])", 1, queue)
     page.open(nodes.url(""))
-    page.sees("Waiting in lists", "437", queue)
+    page.sees("Waiting in queues", "437", queue)
     page.click("All queues")
     page.submit("Name", "ail<")
-    assert page.texts("[data-label=Length]") == ["437"] and page.texts("main img") == []
+    assert page.texts("[data-label=Waiting]") == ["437"] and page.texts("main img") == []
     page.inspect("queues")
     page.click(queue)
-    assert page.texts("td pre")[0].startswith('{\n  "to": "ann",\n')
+    page.sees("Working.", "437 jobs are waiting", "Longest wait", "last job taken", "Next jobs")
+    assert page.texts("td pre")[0].startswith('{\n  "to": "ann",\n') and page.texts("main img") == []
+    page.inspect("queue")
     unlock(page, nodes, f"key?name={quote(queue)}")
     page.click("Delete the value")
     page.sees("with 437 items")
@@ -91,6 +93,28 @@ def test_a_queue_is_shown_and_deleted(page: Browser, nodes: Nodes, db: Redis) ->
     page.submit("To confirm", queue)
     page.sees("Deleted the value.")
     assert not db.exists(queue)
+
+
+def test_a_librarys_queue_has_one_row_and_a_page_with_its_jobs(page: Browser, nodes: Nodes, db: Redis) -> None:
+    db.hset("bull:{mail}:meta", "paused", 1)
+    db.lpush("bull:{mail}:wait", "first", "second")
+    db.zadd("bull:{mail}:prioritized", {"third": 2**32})
+    db.zadd("bull:{mail}:failed", {"broken": 1})
+    db.hset("bull:{mail}:first", "name", "welcome")
+    page.open(nodes.url("failed"))
+    page.sees("Queues with failed jobs")
+    assert "No entry keeps failing" not in page.text()
+    assert [page.texts(f"[data-label={label}]") for label in ["State", "Waiting", "Failed"]] == [
+        ["paused"],
+        ["3"],
+        ["1"],
+    ]
+    page.click("bull:{mail}:wait")
+    page.sees("Queue of BullMQ", "Paused.")
+    assert page.texts("[data-label=Job]") == ["first", "second", "third"]
+    page.inspect("library-queue")
+    page.click("first")
+    page.sees("welcome")
 
 
 def test_queues_and_scripts_need_their_permissions(nodes: Nodes, db: Redis) -> None:
@@ -103,6 +127,7 @@ def test_queues_and_scripts_need_their_permissions(nodes: Nodes, db: Redis) -> N
     listing = ann.ask("v1/queues").json
     assert [row["key"] for row in listing["rows"]] == ["ann:jobs"] and listing["totals"]["length"] == 100
     assert bob.ask("v1/queues").json["rows"] == []
+    assert [ann.ask(f"v1/series?queue={key}").status for key in ["ann:jobs", "bob:jobs"]] == [200, 403]
     assert ann.ask("v1/preview?do=delete-value&name=ann:jobs").status == 403
     browsing = nodes.visitor()
     browsing.log_in("ann")

@@ -29,7 +29,7 @@ fn of_scenario(scenario: Scenario, feature: Feature) -> Option<&'static str> {
         (ShardOutage | CutOffRouter | DeadNodes, OneShard) => "the scenario needs a second shard",
         (Rollback, Queues | Audits | Values | Scripts)
         | (HiddenDamage | RecoveryWithHiddenDamage, Queues | Audits) => TIMERS,
-        (UnservedClients | Flapping, Queues | Audits) => TIMERS,
+        (UnservedClients | Flapping | Backlogs, Queues | Audits) => TIMERS,
         (Flapping | Overload, Reshard | Upgrade | TightDisk | TightMemory) => {
             "the feature moves leaders, and the scenario counts elections"
         }
@@ -37,7 +37,7 @@ fn of_scenario(scenario: Scenario, feature: Feature) -> Option<&'static str> {
         | (HungDisks | FalseAlarm | WrongClocks | HiddenDamage | RecoveryWithHiddenDamage, Reshard) => {
             "the scenario's expectations assume that the shards have no other work"
         }
-        (HungDisks | WrongClocks | CutOffRouter, TightDisk | TightMemory) => {
+        (HungDisks | WrongClocks | CutOffRouter | Backlogs, TightDisk | TightMemory) => {
             "the scenario expects writes to succeed in time, and a limit would refuse them"
         }
         (WrongClocks, Values | Scripts) => {

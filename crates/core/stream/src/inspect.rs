@@ -4,7 +4,8 @@
 
 pub(crate) mod group;
 pub(crate) mod keys;
-mod lists;
+pub mod libraries;
+mod queues;
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
 pub use self::group::{ConsumerView, GroupTotals, GroupView, PendingView};
 pub use self::keys::{KeyView, MemberView};
-pub use self::lists::{ListTotals, ListView};
-pub use crate::keyspace::list_flows::{FOLLOWED_LISTS_MAX, LONG_LIST_ITEMS, ListFlow};
+pub use self::queues::{FollowedKey, ListTotals};
+pub use crate::keyspace::flows::{FOLLOWED_KEYS_MAX, Flow, LONG_LIST_ITEMS};
 use crate::stream::Stream;
 use crate::stream::block::Block;
 use crate::stream::entries::Finder;

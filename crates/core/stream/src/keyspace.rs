@@ -6,9 +6,9 @@
 
 mod changes;
 mod copying;
+pub(crate) mod flows;
 mod identities;
 mod list_ends;
-pub(crate) mod list_flows;
 pub(crate) mod merged;
 pub(crate) mod object;
 mod prepared;
@@ -29,9 +29,9 @@ use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
 use rivermark_types::{BlobId, DatabaseIndex, KeyPosition, Slot, StreamKey, UnixMillis};
 
 use self::changes::RecentChanges;
+use self::flows::Flows;
 pub(crate) use self::identities::identity_of;
 use self::list_ends::ListEnds;
-use self::list_flows::ListFlows;
 use self::merged::MergedCollections;
 use self::object::{Object, ObjectRef, in_key_order};
 use self::prepared::PreparedValue;
@@ -85,7 +85,7 @@ pub(crate) struct Keyspace {
     /// Set in a copy whose changes are thrown away.
     pub is_scratch: bool,
     pub recent: RecentChanges,
-    pub list_flows: ListFlows,
+    pub flows: Flows,
     pub list_ends: ListEnds,
     pub merged: MergedCollections,
     pub losses: Losses,

@@ -65,6 +65,7 @@ const RUNS: [(&str, &[&str]); 8] = [
             "882:flapping",
             "32001:flapping",
             "883:overload+scripts",
+            "884:backlogs+values",
         ],
     ),
     (

@@ -35,7 +35,7 @@ use crate::recording::{ITEMS_MAX, Record, Recording, WriteKind};
 use crate::report::{Report, RunSummary};
 use crate::schedule::{Schedule, Usage};
 use crate::supervisor::{Exit, Programs};
-use crate::verdict::final_state::{FinalState, GroupState, Reader};
+use crate::verdict::final_state::{BacklogState, FinalState, Reader};
 use crate::verdict::recovery::{default_settle_time, idle_producers, missing_consumers, missing_producers};
 use crate::verdict::{
     BrokerVerdict, ProgramRun, account_notes, check_broker, check_program, moment, not_checked,
@@ -506,7 +506,7 @@ impl Run<'_> {
 
     /// The ids of the jobs from the time of the faults: each group's oldest pending ones, and its cursor while some are undelivered.
     async fn oldest_open(&self, ends: &BTreeMap<GroupName, EntryId>) -> Result<Vec<EntryId>> {
-        let oldest = |(name, group): (GroupName, GroupState)| {
+        let oldest = |(name, group): (GroupName, BacklogState)| {
             let end = ends.get(&name).copied();
             let cursor =
                 Some(group.last_delivered).filter(|cursor| Some(*cursor) < end.min(Some(group.newest)));
@@ -530,7 +530,7 @@ impl Run<'_> {
     }
 
     /// The groups of the streams from which the program consumes.
-    async fn groups(&self) -> Result<BTreeMap<GroupName, GroupState>> {
+    async fn groups(&self) -> Result<BTreeMap<GroupName, BacklogState>> {
         let streams: Vec<(String, StreamKey)> = {
             let recording = self.recording.borrow();
             let of_groups = recording.of_program().filter(|record| record.operation.group().is_some());

@@ -24,6 +24,7 @@ use parking_lot::RwLock;
 use rivermark_commands::codec::{Reader, WireValue};
 use rivermark_commands::point::PointQuery;
 use rivermark_commands::script::Publish;
+use rivermark_commands::value::ValueType;
 use rivermark_commands::{
     Command, Effect, Outcome, Part, PartBuilder, Query, Rejection, ScriptRunner, Tally,
 };
@@ -101,9 +102,9 @@ impl ShardHost {
         assert!(self.node.set(Arc::downgrade(node)).is_ok(), "a host serves one node");
     }
 
-    /// How many clients of all nodes are blocked in a pop on each list of a shard. Only its leader knows.
-    pub fn list_waiters(&self, shard: ShardId) -> BTreeMap<StreamKey, u64> {
-        self.waiters_by_shard.read().get(&shard).map(|waiters| waiters.of_lists()).unwrap_or_default()
+    /// How many clients of all nodes are blocked in a pop on each key of a shard, and the type that they expect. Only its leader knows.
+    pub fn blocked_pops(&self, shard: ShardId) -> BTreeMap<StreamKey, (ValueType, u64)> {
+        self.waiters_by_shard.read().get(&shard).map(|waiters| waiters.of_pops()).unwrap_or_default()
     }
 
     /// The number of keys with blocked readers at this node's leaders, and how many of them have readers of a group.

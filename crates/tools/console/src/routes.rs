@@ -21,7 +21,7 @@ use crate::origin::Origin;
 use crate::ticket::{Signer, Ticket};
 use crate::views::{
     channels, clients, cluster, dead_letters, defaults, delayed, entry, frame, functions, group, keys, lists,
-    logs, policy, queues, search, stream,
+    logs, policy, queue, queues, search, stream,
 };
 
 const FORM_BYTES_MAX: usize = 4_000_000;
@@ -144,6 +144,7 @@ impl BrowserRequest<'_> {
             "delayed" => delayed::page(&self.context()?).await?,
             "keys" => keys::list(&self.context()?).await?,
             "key" => keys::value(&self.context()?).await?,
+            "queue" => queue::page(&self.context()?).await?,
             "queues" => queues::page(&self.context()?).await?,
             "script" => functions::script(&self.context()?).await?,
             "channels" => channels::page(&self.context()?).await?,

@@ -7,7 +7,7 @@ use rivermark_commands::codec::{Reader, WireValue, wire_struct};
 use rivermark_types::StreamKey;
 use rivermark_types::limits::CACHE_VALUE_BYTES_MAX;
 
-use crate::growth::Growth;
+use crate::backlog::growth::Growth;
 use crate::series::Subject;
 
 /// The first byte of a checkpoint. Those of earlier releases have fewer counters, and begin with the number of a database.

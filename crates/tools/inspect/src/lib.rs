@@ -18,12 +18,12 @@ pub mod select;
 pub mod status;
 
 mod account;
+mod backlog;
 mod checkpoint;
 mod command;
 mod dead_letter_index;
 mod decode;
 mod entry;
-mod growth;
 mod losses;
 mod parameters;
 mod position;
@@ -38,6 +38,7 @@ mod text;
 mod trend;
 
 pub use account::{Account, DeadLetterCount, DeadLetterOrigins, DeadLetterStats};
+pub use backlog::{BacklogState, Bottleneck, Cause, Problem};
 pub use checkpoint::{Checkpoint, Checkpoints};
 pub use command::{COMMANDS_MAX, CommandReply, CommandsRequest, Preview, SavedEntry, UserRow};
 pub use dead_letter_index::{CountRequest, DeadLetterIndex};
@@ -50,8 +51,7 @@ pub use request::{Column, EntriesRequest, GroupColumn, ListRequest, StreamColumn
 pub use rivermark_commands::policy::{JobState, Mismatch};
 pub use rivermark_stream::entry_in_job_row;
 pub use row::{
-    Bottleneck, ConsumerRow, ErrorBody, Gap, GroupRow, GroupState, Listing, StreamRow, StuckConsumers,
-    Totals, WorstGroup,
+    ConsumerRow, ErrorBody, Gap, GroupRow, Listing, StreamRow, StuckConsumers, Totals, WorstGroup,
 };
 pub use series::{Point, Range, Series, SeriesRequest};
 pub use table::{Key, StatsScan, StreamRef, Table};

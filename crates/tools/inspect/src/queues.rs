@@ -1,15 +1,29 @@
-//! Lists that serve as queues, whichever library made them: `/v1/queues`.
+//! Queues made of lists and sorted sets, whichever library made them: `/v1/queues`.
+//!
+//! [`survey`] reads them from a machine, [`QueueTrends`] turns successive surveys into rows, and [`QueuesRequest`] selects those.
 
+mod arrivals;
+mod declared;
+mod row;
+mod saved;
+mod shared;
+mod survey;
+mod tracker;
 mod trends;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use rivermark_types::glob::glob_matches;
 use serde::{Deserialize, Serialize};
 
-pub use self::trends::{QueueTrends, ShardLists};
+pub use self::declared::{LibraryQueue, registered_queues};
+pub use self::row::{JobCounts, JobKind, QueueKey, QueueRow, QueueState, Role};
+pub use self::survey::{BlockedPops, Survey, survey};
+pub use self::trends::{QueueActivity, QueueTrends};
+use crate::backlog::BacklogState;
 use crate::parameters::{Parameters, link};
-use crate::permissions::{Permissions, Visibility};
+use crate::permissions::Permissions;
 use crate::row::Gap;
 use crate::text::Text;
 
@@ -21,35 +35,25 @@ pub struct QueuesRequest {
     /// `None` stands for all databases.
     pub db: Option<u8>,
     pub limit: usize,
+    /// Leaves out the keys that are no queues of their own, and puts the queues in trouble first.
+    #[serde(default)]
+    pub is_folded: bool,
+    pub key: Option<Text>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct QueueRow {
-    pub key: Text,
-    pub db: u8,
-    pub shard: u32,
-    pub length: u64,
-    /// Over the last minute. `None` until the list has been watched for a second.
-    pub added_per_second: Option<f64>,
-    /// By pops, and also by LREM and LTRIM.
-    pub removed_per_second: Option<f64>,
-    /// The clients of all nodes that are blocked in a pop on it.
-    pub waiting: u64,
-    /// False for a list that is shown only for its length, or because clients wait for it.
-    pub was_popped: bool,
-    /// `None` also if that was before the node's start.
-    pub last_popped_at: Option<u64>,
-    /// For a list that was popped before: since when it has grown without anything being removed.
-    pub stalled_at: Option<u64>,
-}
-
-/// Of the queues that match, including those beyond the limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// Of the rows that match, including those beyond the limit.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct QueueTotals {
     pub queues: u64,
     pub length: u64,
+    /// Like the following fields, without the internal keys of libraries.
     pub added_per_second: f64,
     pub removed_per_second: f64,
+    pub waiting_jobs: u64,
+    pub failed_jobs: u64,
+    /// How many queues that expect workers are `ok`, `behind` or `stopped`.
+    pub states: BTreeMap<BacklogState, u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -57,29 +61,38 @@ pub struct QueueListing {
     pub now: u64,
     pub gaps: Vec<Gap>,
     pub totals: QueueTotals,
-    /// Whether a shard has more long lists than it follows.
+    /// Whether a shard has more long lists or declared queues than it follows.
     pub is_partial: bool,
     /// The longest first.
     pub rows: Vec<QueueRow>,
+    /// False from a node of an earlier release. See [`Self::with_states`].
+    #[serde(default)]
+    pub has_states: bool,
 }
 
 impl Default for QueuesRequest {
     fn default() -> Self {
-        Self { pattern: None, db: None, limit: LIMIT_DEFAULT }
+        Self { pattern: None, db: None, limit: LIMIT_DEFAULT, is_folded: false, key: None }
     }
 }
 
 impl QueuesRequest {
     pub const LIMIT_MAX: usize = 10_000;
 
+    pub fn folded(limit: usize) -> Self {
+        Self { limit, is_folded: true, ..Self::default() }
+    }
+
     /// # Errors
     /// A parameter is unknown or has an invalid value.
     pub fn parse(given: &Parameters) -> Result<Self, String> {
-        given.only(&["match", "db", "limit"])?;
+        given.only(&["match", "db", "limit", "fold", "key"])?;
         Ok(Self {
             pattern: given.text("match").filter(|pattern| !pattern.0.is_empty()),
             db: given.db()?,
             limit: given.number("limit", 0..=Self::LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT),
+            is_folded: given.flag("fold")?,
+            key: given.text("key"),
         })
     }
 
@@ -88,67 +101,108 @@ impl QueuesRequest {
         let parameters = Parameters::default()
             .with_all("match", &self.pattern)
             .with_all("db", self.db.map(|db| db.to_string()))
-            .with("limit", self.limit.min(Self::LIMIT_MAX).to_string());
+            .with("limit", self.limit.min(Self::LIMIT_MAX).to_string())
+            .with_all("fold", self.is_folded.then_some("true"))
+            .with_all("key", &self.key);
         link("/v1/queues", &parameters)
     }
 
     /// One shard's part of the listing.
     pub fn select(&self, mut rows: Vec<QueueRow>, is_partial: bool, may: Permissions<'_>) -> QueueListing {
-        rows.retain(|row| {
-            self.db.is_none_or(|db| db == row.db)
-                && self.pattern.iter().all(|pattern| glob_matches(&pattern.0, &row.key.0))
-                && may(Visibility::ListLength, row.db, &row.key.0)
-        });
-        let mut totals = QueueTotals::default();
-        for row in &rows {
-            totals.add(QueueTotals {
-                queues: 1,
-                length: row.length,
-                added_per_second: row.added_per_second.unwrap_or(0.0),
-                removed_per_second: row.removed_per_second.unwrap_or(0.0),
-            });
+        rows.retain_mut(|row| self.matches(row) && row.restrict(may));
+        let totals = QueueTotals::of(&rows);
+        QueueListing {
+            totals,
+            is_partial,
+            rows: self.first_of(rows),
+            has_states: true,
+            ..QueueListing::default()
         }
-        QueueListing { totals, is_partial, rows: self.first_of(rows), ..QueueListing::default() }
     }
 
     pub fn merge(&self, parts: Vec<QueueListing>, gaps: Vec<Gap>, now: u64) -> QueueListing {
-        let mut all = QueueListing { now, gaps, ..QueueListing::default() };
+        let mut all = QueueListing { now, gaps, has_states: true, ..QueueListing::default() };
         for part in parts {
-            all.totals.add(part.totals);
+            let part = QueueListing { now, ..part }.with_states();
+            all.totals.add(&part.totals);
             all.is_partial |= part.is_partial;
-            all.rows.extend(part.rows);
+            all.rows.extend(part.rows.into_iter().filter(|row| self.matches(row)));
         }
         QueueListing { rows: self.first_of(all.rows), ..all }
     }
 
+    fn matches(&self, row: &QueueRow) -> bool {
+        self.db.is_none_or(|db| db == row.db)
+            && (!self.is_folded || row.role == Role::Queue)
+            && self.key.iter().all(|key| *key == row.key)
+            && self.pattern.iter().all(|pattern| glob_matches(&pattern.0, &row.key.0))
+    }
+
     fn first_of(&self, mut rows: Vec<QueueRow>) -> Vec<QueueRow> {
-        let rank = |row: &QueueRow| Reverse((row.length, row.last_popped_at, row.waiting));
-        rows.sort_by(|one, other| (rank(one), &one.key, one.db).cmp(&(rank(other), &other.key, other.db)));
-        rows.truncate(self.limit);
+        let rank = |row: &QueueRow| {
+            let folded = self.is_folded.then(|| (row.backlog_state(), row.jobs.waiting, row.jobs.failed));
+            Reverse((folded, row.length, row.last_popped_at, row.waiting))
+        };
+        let order = |one: &QueueRow, other: &QueueRow| {
+            (rank(one), &one.key, one.db).cmp(&(rank(other), &other.key, other.db))
+        };
+        if rows.len() > self.limit {
+            rows.select_nth_unstable_by(self.limit, order);
+            rows.truncate(self.limit);
+        }
+        rows.sort_unstable_by(order);
         rows
     }
 }
 
+impl QueueListing {
+    /// Adds what a node of an earlier release leaves out, as far as it follows from the rows.
+    pub fn with_states(mut self) -> Self {
+        if !self.has_states {
+            for row in &mut self.rows {
+                row.add_state(self.now);
+            }
+            self.totals.waiting_jobs = self.totals.length;
+            self.totals.states = QueueTotals::of(&self.rows).states;
+            self.has_states = true;
+        }
+        self
+    }
+}
+
 impl QueueTotals {
-    fn add(&mut self, other: Self) {
+    pub fn of(rows: &[QueueRow]) -> Self {
+        let mut totals = Self::default();
+        for row in rows {
+            totals.queues += 1;
+            totals.length += row.length;
+            if row.role == Role::Internal {
+                continue;
+            }
+            totals.added_per_second += row.added_per_second.unwrap_or(0.0);
+            totals.removed_per_second += row.removed_per_second.unwrap_or(0.0);
+            totals.waiting_jobs += row.jobs.waiting;
+            totals.failed_jobs += row.jobs.failed.unwrap_or(0);
+            if row.expects_workers {
+                *totals.states.entry(row.backlog_state()).or_default() += 1;
+            }
+        }
+        totals
+    }
+
+    pub fn queues_in(&self, state: BacklogState) -> u64 {
+        self.states.get(&state).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, other: &Self) {
         self.queues += other.queues;
         self.length += other.length;
         self.added_per_second += other.added_per_second;
         self.removed_per_second += other.removed_per_second;
-    }
-}
-
-impl QueueRow {
-    /// A worker in BLPOP pops as soon as a job arrives, and one that polls within seconds.
-    const STALLED_AFTER_MS: u64 = 60_000;
-
-    /// One word for people.
-    pub fn state(&self, now: u64) -> &'static str {
-        match self.stalled_at {
-            Some(at) if now >= at + Self::STALLED_AFTER_MS => "stalled",
-            _ if self.length == 0 => "empty",
-            _ if !self.was_popped => "never popped",
-            _ => "ok",
+        self.waiting_jobs += other.waiting_jobs;
+        self.failed_jobs += other.failed_jobs;
+        for (state, count) in &other.states {
+            *self.states.entry(*state).or_default() += count;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The series of one replica: that of the whole shard, and those of its busiest streams and groups.
+//! The series of one replica: that of the whole shard, and those of its busiest streams, groups and queues.
 //!
 //! Their number is limited and each has a fixed size, so neither memory nor disk grows with the keyspace.
 
@@ -9,7 +9,9 @@ use rivermark_commands::codec::{Reader, WireValue};
 use rivermark_types::Slot;
 use rivermark_types::limits::CACHE_KEY_BYTES_MAX;
 
-use crate::row::{GroupRow, GroupState, StreamRow};
+use crate::backlog::BacklogState;
+use crate::queues::QueueActivity;
+use crate::row::{GroupRow, StreamRow};
 use crate::series::{Counts, Point, Range, Rings, SeriesRequest, Subject};
 use crate::table::{StreamRef, Table};
 use crate::trend::GroupTracker;
@@ -36,8 +38,9 @@ struct Track {
 }
 
 impl Recording {
-    /// Adds what happened between the scan of this table and the one before. Keeps at most `limit` streams, and as many groups.
-    pub fn record(&mut self, table: &Table, limit: usize) {
+    /// Adds what happened between the scan of this table and the one before. Keeps at most `limit` streams, as many groups, and as many
+    /// queues.
+    pub fn record(&mut self, table: &Table, activity: &[QueueActivity], limit: usize) {
         let (from, to) = table.interval();
         if !(1..=INTERVAL_MS_MAX).contains(&to.saturating_sub(from)) {
             return;
@@ -57,7 +60,17 @@ impl Recording {
                 round.offer(&mut groups, subject, Counts { backlog: group.row.backlog() as f32, ..counts });
             }
         }
-        for mut candidates in [streams, groups] {
+        let mut queues = Vec::new();
+        for QueueActivity { key, added, taken, waiting } in activity {
+            let counts = Counts {
+                added: *added as f32,
+                delivered: *taken as f32,
+                backlog: *waiting as f32,
+                ..Counts::default()
+            };
+            round.offer(&mut queues, Subject::queue(key.database().get(), key.name()), counts);
+        }
+        for mut candidates in [streams, groups, queues] {
             round.cut(&mut candidates);
             self.tracks.extend(candidates.into_iter().map(|candidate| round.advance(candidate)));
         }
@@ -67,8 +80,7 @@ impl Recording {
 
     /// Removes the series of the streams and groups whose slots have left the shard. That of the whole shard stays.
     pub fn split_off(&mut self, has_left: impl Fn(Slot) -> bool) -> Self {
-        let has_left =
-            |subject: &Subject| subject.stream.as_ref().is_some_and(|name| has_left(Slot::of(name)));
+        let has_left = |subject: &Subject| subject.key().is_some_and(|name| has_left(Slot::of(name)));
         Self { tracks: self.tracks.extract_if(.., |subject, _| has_left(subject)).collect() }
     }
 
@@ -112,7 +124,7 @@ impl Recording {
     pub fn take_changed(&mut self, limit: usize) -> Vec<(Bytes, Bytes)> {
         let mut changed: Vec<_> =
             self.tracks.iter_mut().filter(|(_, track)| track.changed_at.is_some()).collect();
-        changed.sort_by_key(|(subject, track)| (subject.stream.is_some(), track.changed_at));
+        changed.sort_by_key(|(subject, track)| (subject.key().is_some(), track.changed_at));
         let save = |(subject, track): (&Subject, &mut Track)| {
             track.changed_at = None;
             let mut value = Vec::new();
@@ -203,7 +215,7 @@ fn counts_of(stream: StreamRef<'_>, groups: &[GroupTracker]) -> Counts {
             delivered: counted(increase.delivered),
             acked: counted(increase.acked),
             lost: counted(increase.lost),
-            backlog: if row.state == GroupState::Abandoned { 0.0 } else { row.backlog() as f32 },
+            backlog: if row.state == BacklogState::Abandoned { 0.0 } else { row.backlog() as f32 },
             ..Counts::default()
         }
     };

@@ -3,8 +3,8 @@
 use rivermark_commands::policy::JobState;
 use serde::{Deserialize, Serialize};
 
+use crate::backlog::BacklogState;
 use crate::parameters::{Parameters, choose, link};
-use crate::row::GroupState;
 use crate::text::{Id, Text};
 
 /// How far into a list a request may reach: its offset plus its limit.
@@ -67,7 +67,7 @@ pub struct ListRequest<C> {
     /// `None` stands for all databases, or with `stream` for database 0.
     pub db: Option<u8>,
     /// Only groups in these states, or streams whose worst group is; empty: all.
-    pub states: Vec<GroupState>,
+    pub states: Vec<BacklogState>,
     pub sort: C,
     pub reverse: bool,
     pub offset: usize,
@@ -95,7 +95,7 @@ impl<C: Column> ListRequest<C> {
     /// A parameter is unknown or has an invalid value.
     pub fn parse(given: &Parameters) -> Result<Self, String> {
         given.only(&["match", "stream", "group", "db", "state", "sort", "reverse", "offset", "limit"])?;
-        let state = |word: &Text| choose("state", &word.to_string(), &GroupState::ALL, GroupState::name);
+        let state = |word: &Text| choose("state", &word.to_string(), &BacklogState::ALL, BacklogState::name);
         let limit = given.number("limit", 0..=ROWS_MAX)?.unwrap_or(LIMIT_DEFAULT);
         Ok(Self {
             pattern: given.text("match").filter(|pattern| !pattern.0.is_empty()),

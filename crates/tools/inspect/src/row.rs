@@ -6,6 +6,7 @@ use rivermark_commands::policy::Mismatch;
 use serde::{Deserialize, Serialize};
 
 use crate::account::{Account, DeadLetterCount, DeadLetterStats};
+use crate::backlog::{BacklogState, Bottleneck, Cause, Problem};
 use crate::text::{Id, Text};
 
 /// Some of the rows that match a request.
@@ -67,47 +68,8 @@ pub struct StreamRow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorstGroup {
     pub group: Text,
-    pub state: GroupState,
+    pub state: BacklogState,
     pub backlog: u64,
-}
-
-/// Ordered by urgency, from the lowest.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum GroupState {
-    /// Entries have waited for a day, in which no consumer was seen.
-    Abandoned,
-    #[default]
-    Ok,
-    /// Consumers work, but the backlog keeps growing, or the group stays at MAXQUEUED.
-    Behind,
-    /// An entry keeps failing, and no policy will move it away; entries recently became dead letters; or the policy does not fit
-    /// the entries. One state has all three,
-    /// because the nodes and command lines of earlier releases reject a state that they do not know.
-    Failing,
-    /// A consumer holds entries, and neither reads nor acknowledges.
-    Stuck,
-    /// Entries wait, and nobody reads, claims or acknowledges any; or MAXQUEUED keeps the group from reading on.
-    Stopped,
-    /// Entries were recently removed before they were finished.
-    Losing,
-}
-
-impl GroupState {
-    pub const ALL: [Self; 7] =
-        [Self::Losing, Self::Stopped, Self::Stuck, Self::Failing, Self::Behind, Self::Ok, Self::Abandoned];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Abandoned => "abandoned",
-            Self::Ok => "ok",
-            Self::Behind => "behind",
-            Self::Failing => "failing",
-            Self::Stuck => "stuck",
-            Self::Stopped => "stopped",
-            Self::Losing => "losing",
-        }
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -117,10 +79,13 @@ pub struct GroupRow {
     pub shard: u32,
     pub group: Text,
     /// The first of `problems`, or `ok`.
-    pub state: GroupState,
+    pub state: BacklogState,
     /// Every state that applies, other than `ok`.
     #[serde(default)]
-    pub problems: Vec<GroupState>,
+    pub problems: Vec<BacklogState>,
+    /// The cause of each of `problems`, with advice. Empty from a node of an earlier release.
+    #[serde(default)]
+    pub causes: Vec<Problem>,
     /// Live entries after the group's cursor.
     pub undelivered: u64,
     pub pending: u64,
@@ -140,6 +105,10 @@ pub struct GroupRow {
     /// is complete.
     #[serde(flatten, with = "crate::losses")]
     pub lost: Option<u64>,
+    /// The part of `lost` that is still pending. The account has these entries as open, because a consumer that has received one may
+    /// still acknowledge it.
+    #[serde(default)]
+    pub trimmed_pending: u64,
     /// When the node last saw `lost` or `stream_lost` grow.
     pub last_lost_at: Option<u64>,
     /// The `lost` of the stream, if it has RETAIN-ACKED 0. That also removes what every group has skipped, which is no group's loss.
@@ -184,21 +153,28 @@ pub struct GroupRow {
     pub consumer_rows: Vec<ConsumerRow>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Bottleneck {
-    #[default]
-    Consumers,
-    /// Earlier entries of the same keys.
-    Order,
-    Retries,
-    MaxPending,
-}
-
 impl GroupRow {
     /// The two counts overlap, so they are not added.
     pub fn worst_loss(&self) -> Option<u64> {
         self.lost.max(self.stream_lost)
+    }
+
+    /// The part of `lost` that never falls.
+    pub fn lost_for_good(&self) -> Option<u64> {
+        self.lost.map(|lost| lost.saturating_sub(self.trimmed_pending))
+    }
+
+    /// The problems that need a person, the most urgent first. One that follows from the first is left out.
+    pub fn distinct_problems(&self) -> Vec<Problem> {
+        if self.causes.is_empty() {
+            return Cause::usual(self.state).map(Problem::of).into_iter().collect();
+        }
+        let follows = |state: BacklogState| match self.state {
+            BacklogState::Abandoned => true,
+            BacklogState::Losing | BacklogState::Stopped => state == BacklogState::Behind,
+            _ => false,
+        };
+        self.causes.iter().filter(|it| it.state == self.state || !follows(it.state)).cloned().collect()
     }
 
     pub fn dead_lettered(&self) -> Option<u64> {
@@ -264,7 +240,7 @@ pub struct Totals {
     #[serde(default)]
     pub mismatches: BTreeMap<Mismatch, u64>,
     /// The number of groups in each state that occurs.
-    pub groups: BTreeMap<GroupState, u64>,
+    pub groups: BTreeMap<BacklogState, u64>,
     pub undelivered: u64,
     pub pending: u64,
     pub failed: u64,
@@ -278,7 +254,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    pub fn groups_in(&self, state: GroupState) -> u64 {
+    pub fn groups_in(&self, state: BacklogState) -> u64 {
         self.groups.get(&state).copied().unwrap_or(0)
     }
 
@@ -294,14 +270,14 @@ impl Totals {
     pub(crate) fn add_group(&mut self, row: &GroupRow) {
         *self.groups.entry(row.state).or_default() += 1;
         self.groups_at_maxqueued +=
-            u64::from(row.state == GroupState::Stopped && row.queue_full_at.is_some());
+            u64::from(row.state == BacklogState::Stopped && row.queue_full_at.is_some());
         self.add_lost(row.lost);
         if let Some(letters) = &row.dead_letters {
             self.dead_lettered = self.dead_lettered.saturating_add(letters.total);
             self.groups_with_deadletter += u64::from(letters.has_stream());
             self.groups_dead_lettering += u64::from(letters.is_growing);
         }
-        if row.state != GroupState::Abandoned {
+        if row.state != BacklogState::Abandoned {
             self.add(&Self {
                 undelivered: row.undelivered,
                 mismatches: row.mismatch.map(|mismatch| (mismatch, 1)).into_iter().collect(),

@@ -8,9 +8,10 @@ use std::cmp::Ordering;
 use rivermark_types::glob::glob_matches;
 use serde::{Deserialize, Serialize};
 
+use crate::backlog::BacklogState;
 use crate::permissions::{Permissions, Visibility};
 use crate::request::{GroupColumn, ListRequest, StreamColumn};
-use crate::row::{Gap, GroupRow, GroupState, Listing, StreamRow, Totals};
+use crate::row::{Gap, GroupRow, Listing, StreamRow, Totals};
 use crate::table::{StreamRef, Table};
 use crate::text::{Id, Text};
 
@@ -40,7 +41,7 @@ impl<Name: Ord> SortKey<Name> {
 }
 
 impl<C> ListRequest<C> {
-    fn matches(&self, db: u8, names: &[&[u8]], state: Option<GroupState>) -> bool {
+    fn matches(&self, db: u8, names: &[&[u8]], state: Option<BacklogState>) -> bool {
         self.db.is_none_or(|wanted| wanted == db)
             && (self.states.is_empty() || state.is_some_and(|state| self.states.contains(&state)))
             && self

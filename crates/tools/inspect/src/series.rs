@@ -65,13 +65,20 @@ pub struct SeriesRequest {
     pub db: u8,
     pub group: Option<Text>,
     pub range: Range,
+    /// Whether `stream` is the key of a queue.
+    #[serde(default)]
+    pub is_queue: bool,
 }
 
 impl SeriesRequest {
     /// # Errors
     /// A parameter is unknown or has an invalid value.
     pub fn parse(given: &Parameters) -> Result<Self, String> {
-        given.only(&["stream", "db", "group", "range"])?;
+        if let Some(queue) = given.text("queue") {
+            given.only(&["queue", "db", "range"])?;
+            return Ok(Self::of_queue(queue, given.db()?.unwrap_or(0), Range::parse(given)?));
+        }
+        given.only(&["stream", "queue", "db", "group", "range"])?;
         let stream = given.text("stream");
         let db = given.db()?;
         let group = given.text("group");
@@ -80,7 +87,11 @@ impl SeriesRequest {
                 "`group` and `db` need `stream`, as in /v1/series?stream=orders&group=billing".to_owned()
             );
         }
-        Ok(Self { stream, db: db.unwrap_or(0), group, range: Range::parse(given)? })
+        Ok(Self { stream, db: db.unwrap_or(0), group, range: Range::parse(given)?, is_queue: false })
+    }
+
+    pub fn of_queue(key: Text, db: u8, range: Range) -> Self {
+        Self { stream: Some(key), db, group: None, range, is_queue: true }
     }
 }
 
@@ -148,7 +159,7 @@ impl Point {
     }
 }
 
-/// A group, a stream, or by default the whole shard.
+/// A group, a stream, or by default the whole shard. A queue has its key as the group, and no stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject {
     pub db: u8,
@@ -167,7 +178,18 @@ impl Subject {
         Self { db, stream: Some(stream.clone()), group: Some(group.clone()) }
     }
 
+    pub fn queue(db: u8, key: &Bytes) -> Self {
+        Self { db, stream: None, group: Some(key.clone()) }
+    }
+
+    pub fn key(&self) -> Option<&Bytes> {
+        self.stream.as_ref().or(self.group.as_ref())
+    }
+
     pub fn of(request: &SeriesRequest) -> Self {
+        if let Some(key) = request.stream.as_ref().filter(|_| request.is_queue) {
+            return Self::queue(request.db, &key.0);
+        }
         let bytes = |name: &Option<Text>| name.as_ref().map(|name| name.0.clone());
         Self { db: request.db, stream: bytes(&request.stream), group: bytes(&request.group) }
     }

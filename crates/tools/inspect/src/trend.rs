@@ -11,23 +11,18 @@ use rivermark_stream::inspect::{GroupView, StreamView};
 use rivermark_types::{EntryId, UnixMillis};
 
 use self::current::{describe, is_failing, is_near_maxqueued};
+use crate::backlog::growth::Growth;
+use crate::backlog::{Activity, Backlog, Cause, STOPPED_AFTER_MS, STOPPED_AFTER_MS_MAX, TakerKind, Takers};
 use crate::checkpoint::{Counter, Trend};
-use crate::growth::Growth;
-use crate::row::{GroupRow, GroupState, StuckConsumers};
+use crate::row::{GroupRow, StuckConsumers};
 use crate::text::{Id, Text};
 
 const MINUTE_MS: u64 = 60_000;
-const STOPPED_AFTER_MS: u64 = MINUTE_MS;
-/// A consumer that holds an entry may be busy with a long job.
-const STOPPED_WHILE_PENDING_AFTER_MS: u64 = 15 * MINUTE_MS;
 /// A group that works off a backlog of few keys is at MAXQUEUED too. Its cursor moves, so it is behind and not stopped.
 const QUEUE_FULL_AFTER_MS: u64 = 10_000;
 const STUCK_AFTER_MS: u64 = 45_000;
-const ABANDONED_AFTER_MS: u64 = 24 * 60 * MINUTE_MS;
 /// How long a loss or a dead letter affects the state.
 const RECENT_FOR_MS: u64 = 10 * MINUTE_MS;
-/// A backlog that is worked off faster than this is no problem yet, even if it grows.
-const BEHIND_WAIT_MS_MIN: u64 = 5_000;
 const ALIVE_FOR_MS: u64 = 5 * MINUTE_MS;
 /// Rates are measured over at least this time, however often scans run.
 const WINDOW_MS: u64 = 5_000;
@@ -126,6 +121,8 @@ pub(crate) struct GroupTracker {
     /// How many of the entries ever added the group has got or lost.
     passed: u64,
     seen_at: u64,
+    /// Without the trimmed entries that are still pending.
+    lost_for_good: Counter,
 }
 
 impl GroupTracker {
@@ -279,9 +276,16 @@ impl GroupTracker {
         if matches!(past, Past::Saved(_)) && self.waiting_at == Some(now) {
             self.waiting_at = before.waiting_at.or(self.waiting_at);
         }
+        let for_good = row.lost_for_good().unwrap_or(0);
+        self.lost_for_good = match past {
+            Past::Scanned(before) => before.lost_for_good.next(for_good, now),
+            _ => Counter::default().next(for_good, before.lost.grew_at.unwrap_or(now)),
+        };
         let is_lagging = row.undelivered + row.queued > 0 && !row.is_paused;
         self.trend = Trend {
             lost: match row.lost {
+                // Consumers have acknowledged the trimmed entries, so those were not lost after all.
+                Some(lost) if lost < before.lost.total && row.trimmed_pending == 0 => self.lost_for_good,
                 Some(lost) => before.lost.next(lost, now),
                 None => Counter { total: 0, grew_at: seems_losing.then_some(now).or(before.lost.grew_at) },
             },
@@ -306,31 +310,52 @@ impl GroupTracker {
     }
 
     fn update_states(&mut self, group: GroupView<'_>, now: u64) {
-        let row = &mut self.row;
         let age = |at: u64| now.saturating_sub(at);
         let available_at = self.waiting_at.into_iter().chain(self.trend.ready_at).min();
         let queued_at = group.first_queued().and_then(|id| Id(id).time());
-        let wait = available_at.into_iter().chain(row.oldest_pending_at).chain(queued_at).map(age).max();
+        let wait = available_at.into_iter().chain(self.row.oldest_pending_at).chain(queued_at).map(age).max();
+        let backlog = Backlog {
+            available_at,
+            oldest_at: self.row.oldest_undelivered_at,
+            growth: self.trend.growth,
+            is_paused: self.row.is_paused,
+            takers: self.takers(group, wait.unwrap_or(0).min(age(self.seen_at.max(self.progress_at)))),
+            faults: self.find_faults(group, now),
+        };
+        let row = &mut self.row;
         row.wait_ms = wait.or((row.backlog() == 0).then_some(0));
-        row.stalled_at = available_at.filter(|_| !row.is_paused).map(|at| at.max(self.progress_at));
-        // A running lease is the time that the policy allows for a job.
-        let is_leasing =
-            row.ack_wait_ms.is_some() && row.oldest_pending_at.is_some() && !group.meets_damage();
-        let is_busy = if row.ack_wait_ms.is_some() { is_leasing } else { row.pending > 0 };
-        let timeout =
-            if is_busy && !group.meets_damage() { STOPPED_WHILE_PENDING_AFTER_MS } else { STOPPED_AFTER_MS };
-        let unattended = wait.unwrap_or(0).min(age(self.seen_at.max(self.progress_at)));
-        // Between the runs of a consumer that reads in bursts, every backlog grows.
-        let growth = self.trend.growth.filter(|growth| {
-            let has_waited = row.oldest_undelivered_at.is_none_or(|at| age(at) >= BEHIND_WAIT_MS_MIN);
-            growth.is_sustained() && has_waited && (is_busy || self.progress_at > growth.since_at)
-        });
-        row.growing_since_at = growth.map(|growth| growth.since_at);
+        row.stalled_at = backlog.stalled_at();
+        row.growing_since_at = backlog.growing_since_at(now);
+        row.causes = backlog.problems(now);
+        row.problems = row.causes.iter().map(|problem| problem.state).collect();
+        row.state = row.problems.first().copied().unwrap_or_default();
+    }
+
+    fn takers(&self, group: GroupView<'_>, absent_ms: u64) -> Takers {
+        let row = &self.row;
+        let activity = match row.ack_wait_ms {
+            // A running lease is the time that the policy allows for a job.
+            Some(_) if row.oldest_pending_at.is_some() && !group.meets_damage() => Activity::Leasing,
+            None if row.pending > 0 => Activity::Holding,
+            _ => Activity::None,
+        };
+        let may_be_busy = activity == Activity::Holding && !group.meets_damage();
+        Takers {
+            kind: TakerKind::Consumers { bottleneck: row.bottleneck, absent_ms },
+            progress_at: self.progress_at,
+            activity,
+            timeout_ms: if may_be_busy { STOPPED_AFTER_MS_MAX } else { STOPPED_AFTER_MS },
+        }
+    }
+
+    /// Returns the problems that only a group can have, and notes their details in the row.
+    fn find_faults(&mut self, group: GroupView<'_>, now: u64) -> Vec<Cause> {
+        let row = &mut self.row;
+        let age = |at: u64| now.saturating_sub(at);
         // If ready entries stay unread, the consumers are missing.
         let is_read =
             self.trend.ready_at.is_none_or(|at| age(at.max(self.progress_at)) < QUEUE_FULL_AFTER_MS);
         row.queue_full_at = self.full_at.filter(|at| is_read && age(*at) >= QUEUE_FULL_AFTER_MS);
-        let is_stalled = !is_leasing && row.stalled_at.is_some_and(|at| age(at) >= timeout);
         let letters = row.dead_letters.get_or_insert_default();
         letters.last_at = self.trend.dead_lettered.grew_at;
         letters.is_growing = letters.last_at.is_some_and(|at| age(at) < RECENT_FOR_MS);
@@ -338,16 +363,20 @@ impl GroupTracker {
             && row.queue_full_at.is_none()
             && self.near_full_at.is_some_and(|at| age(at) >= QUEUE_FULL_AFTER_MS);
         row.mismatch = group.mismatch().or(stays_full.then_some(Mismatch::MaxQueued));
+        let loss =
+            if row.stream_lost > row.lost { Cause::SkippedAndRemoved } else { Cause::RemovedUnfinished };
+        let failure = if row.ack_wait_ms.is_some() { Cause::FailedUnderPolicy } else { Cause::Failed };
         let conditions = [
-            (GroupState::Abandoned, !is_leasing && unattended >= ABANDONED_AFTER_MS),
-            (GroupState::Losing, row.last_lost_at.is_some_and(|at| age(at) < RECENT_FOR_MS)),
-            (GroupState::Stopped, is_stalled || row.queue_full_at.is_some() || row.is_suspended),
-            (GroupState::Stuck, row.stuck.is_some()),
-            (GroupState::Failing, letters.is_growing || is_failing(group) || group.mismatch().is_some()),
-            (GroupState::Behind, growth.is_some() || stays_full),
+            (loss, row.last_lost_at.is_some_and(|at| age(at) < RECENT_FOR_MS)),
+            (Cause::Suspended, row.is_suspended),
+            (Cause::AtMaxqueued, row.queue_full_at.is_some()),
+            (Cause::SilentConsumer, row.stuck.is_some()),
+            (Cause::DeadLetters, letters.is_growing),
+            (failure, is_failing(group)),
+            (Cause::NearMaxqueued, stays_full),
         ];
-        row.problems = conditions.into_iter().filter(|(_, holds)| *holds).map(|(state, _)| state).collect();
-        row.state = row.problems.first().copied().unwrap_or_default();
+        let found = conditions.into_iter().filter(|(_, holds)| *holds).map(|(cause, _)| cause);
+        found.chain(group.mismatch().map(Cause::of_mismatch)).collect()
     }
 
     fn measure_rates(&mut self, moment: ScanTime) {

@@ -6,12 +6,15 @@ mod string;
 
 use std::cell::Cell;
 
-use rivermark_commands::command::{ListWrite, SetCondition, StringWrite, ValueCommand, ValueWrite};
+use rivermark_commands::command::{
+    ListWrite, SetCondition, SortedSetWrite, StringWrite, ValueCommand, ValueWrite,
+};
 use rivermark_commands::value::End;
 use rivermark_commands::{BlobResult, Outcome, Rejection, dead_letter};
 use rivermark_types::StreamKey;
 
 use super::Change;
+use crate::keyspace::flows::LengthChange;
 use crate::needs::access::Accesses;
 use crate::sizes::steps_of_bytes;
 use crate::stream::entries::Span;
@@ -82,15 +85,18 @@ fn change_collection(
             written
         }
     };
-    if let ValueWrite::List(write) = write
-        && written.is_ok()
-        && !keyspace.is_scratch
-    {
-        keyspace.list_flows.record(key, lengths.get(), matches!(write, ListWrite::Pop(..)), *stamp);
-        match (write, lengths.get()) {
-            (ListWrite::Pop(end, _), _) => keyspace.list_ends.record_pop(key, *end),
-            (ListWrite::PushFront(_), (0, _)) => keyspace.list_ends.record_first_push(key, End::Front),
-            (ListWrite::PushBack(_), (0, _)) => keyspace.list_ends.record_first_push(key, End::Back),
+    if write.value_type().has_blocking_pops() && written.is_ok() && !keyspace.is_scratch {
+        let (before, after) = lengths.get();
+        let change = LengthChange { kind: write.value_type(), before, after, popped_end: popped_end(write) };
+        keyspace.flows.record(key, change, *stamp);
+        match (write, before) {
+            (ValueWrite::List(ListWrite::Pop(end, _)), _) => keyspace.list_ends.record_pop(key, *end),
+            (ValueWrite::List(ListWrite::PushFront(_)), 0) => {
+                keyspace.list_ends.record_first_push(key, End::Front)
+            }
+            (ValueWrite::List(ListWrite::PushBack(_)), 0) => {
+                keyspace.list_ends.record_first_push(key, End::Back)
+            }
             _ => {}
         }
     }
@@ -100,6 +106,15 @@ fn change_collection(
         effects.entry_added(key);
     }
     written.map(|(outcome, _)| outcome)
+}
+
+fn popped_end(write: &ValueWrite) -> Option<End> {
+    match write {
+        ValueWrite::List(ListWrite::Pop(end, _)) => Some(*end),
+        ValueWrite::SortedSet(SortedSetWrite::PopMin(_)) => Some(End::Front),
+        ValueWrite::SortedSet(SortedSetWrite::PopMax(_)) => Some(End::Back),
+        _ => None,
+    }
 }
 
 pub(super) fn steps(view: &View<'_>, ValueCommand { key, write }: &ValueCommand) -> u64 {

@@ -15,6 +15,9 @@ use crate::stream::jobs::Presence;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, NEVER, Owner, PendingRecord};
 use crate::stream::progress::Progress;
 
+/// Bounds a scan of a group whose workers delete entries and never acknowledge them.
+const RECORDS_CHECKED_MAX: usize = 256;
+
 #[derive(Clone, Copy)]
 pub struct GroupView<'a> {
     pub name: &'a GroupName,
@@ -185,6 +188,25 @@ impl<'a> GroupView<'a> {
             counts.and_then(|counts| counts.undelivered(&progress)).or_else(|| self.group.lag(&progress));
         let lag = lag.filter(|lag| (1..stream.length()).contains(lag));
         Some((first, lag.unwrap_or_else(|| stream.entries.count_after(cursor, u64::MAX, self.blobs))))
+    }
+
+    /// The pending entries that trimming has removed, and that the account still has as open. A policy ends such jobs by itself,
+    /// and the group has a record of those that were deleted or redriven.
+    pub fn trimmed_pending(&self) -> u64 {
+        if self.group.owns_jobs() || self.group.account.is_none() || self.stream.is_importing() {
+            return 0;
+        }
+        let pending = &self.group.pending;
+        let recorded = self.group.jobs.all();
+        let first_id = self.stream.first_id();
+        let (gone, records) = if self.stream.length() == 0 {
+            (pending.len(), recorded.len())
+        } else {
+            (pending.count_below(first_id), recorded.rank(&first_id))
+        };
+        let first_records = recorded.at(0..records.min(RECORDS_CHECKED_MAX));
+        let only_notes = first_records.filter(|(_, job)| job.presence == Presence::InStream).count();
+        gone.saturating_sub(records - only_notes) as u64
     }
 
     pub fn oldest_delivery(&self) -> Option<UnixMillis> {

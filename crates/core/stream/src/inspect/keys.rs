@@ -1,9 +1,11 @@
 //! Read-only views of keys of all types.
 
 use bytes::Bytes;
+use rivermark_commands::Outcome;
 use rivermark_commands::outcome::KeyType;
-use rivermark_commands::value::ValueType;
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_commands::query::{HashRead, SetRead, SortedSetRead, ValueRead};
+use rivermark_commands::value::{ScoreRange, ValueType};
+use rivermark_types::{Score, StreamKey, UnixMillis};
 
 use crate::keyspace::object::ObjectRef;
 use crate::sizes;
@@ -49,6 +51,30 @@ impl KeyView<'_> {
                 value.members_from(0).map(|member| member.name.len() as u64).sum()
             }
             ObjectRef::Value(value) => value.length() as u64,
+        }
+    }
+
+    /// How many members of a sorted set have at most this score.
+    pub fn count_up_to(self, score: f64) -> u64 {
+        let range = Score::new(score).map(|max| ScoreRange { min: Score::MIN, max });
+        range.map_or(0, |range| self.count(&ValueRead::SortedSet(SortedSetRead::Count(range))))
+    }
+
+    /// Whether a hash has this field, or a set this member.
+    pub fn contains(self, name: Bytes) -> bool {
+        let read = match self.key_type() {
+            KeyType::Value(ValueType::Hash) => ValueRead::Hash(HashRead::Exists(name)),
+            _ => ValueRead::Set(SetRead::IsMember(name)),
+        };
+        self.count(&read) > 0
+    }
+
+    /// 0 for a key of another type.
+    fn count(self, read: &ValueRead) -> u64 {
+        let outcome = self.object.value().and_then(|value| value.collection()?.read(read));
+        match outcome {
+            Some(Ok(Outcome::Integer(count))) => count.unsigned_abs(),
+            _ => 0,
         }
     }
 

@@ -1,13 +1,14 @@
 //! The values of a keyspace. They are apart from its streams, so that a million of them slow no command on a stream.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 
 use rivermark_commands::value::ValueType;
 use rivermark_types::{Slot, StreamKey, versions};
 
-use super::list_flows::LONG_LIST_ITEMS;
+use super::flows::LONG_LIST_ITEMS;
 use super::value_key::ValueKey;
 use crate::chunk_map::ChunkMap;
+use crate::inspect::libraries::Declaration;
 use crate::sizes;
 use crate::value::Value;
 
@@ -58,6 +59,8 @@ pub(crate) struct Values {
     with_stale_names: ChunkMap<StreamKey, ()>,
     /// The long lists, roughly in the order of their lengths. See [`Share::length_class`].
     long_lists: ChunkMap<(Reverse<u32>, StreamKey), ()>,
+    /// The keys that may reveal the queues of a library, so that the tools need no scan to find those.
+    declaring: ChunkMap<(Declaration, ValueKey), ValueType>,
 }
 
 impl Values {
@@ -107,6 +110,15 @@ impl Values {
         self.long_lists.iter().map(|((_, key), ())| key)
     }
 
+    pub fn declaring(&self, declaration: Declaration) -> impl Iterator<Item = (StreamKey, ValueType)> {
+        let before = |(own, _): &(Declaration, ValueKey)| own.cmp(&declaration).then(Ordering::Greater);
+        let first = self.declaring.search_by(before).unwrap_or_else(|position| position);
+        let from_first = self.declaring.at(first..self.declaring.len());
+        from_first
+            .take_while(move |((own, _), _)| *own == declaration)
+            .map(|((_, key), kind)| (key.to_key(), *kind))
+    }
+
     pub fn with_dead_letters(&self) -> impl Iterator<Item = (&StreamKey, &Value)> {
         self.with_dead_letters.iter().filter_map(|(key, ())| Some((key, self.get(key)?)))
     }
@@ -133,14 +145,14 @@ impl Values {
     /// The key must be new.
     pub(super) fn insert(&mut self, key: &StreamKey, value: Value) {
         let position = self.by_key.search_by(|own| own.compare(key)).expect_err("the key is new");
-        self.count(key, Share::of(key, &value));
+        self.enter(key, &value);
         self.by_key.insert_at(position, (ValueKey::of(key), value));
     }
 
     pub(super) fn remove(&mut self, key: &StreamKey) -> Option<Value> {
         let position = self.by_key.search_by(|own| own.compare(key)).ok()?;
         let (_, value) = self.by_key.remove_at(position);
-        self.discount(key, Share::of(key, &value));
+        self.leave(key, &value);
         Some(value)
     }
 
@@ -164,8 +176,8 @@ impl Values {
         let mut extracted = Self::default();
         for (key, value) in by_key.iter() {
             let key = &key.to_key();
-            self.discount(key, Share::of(key, value));
-            extracted.count(key, Share::of(key, value));
+            self.leave(key, value);
+            extracted.enter(key, value);
         }
         Self { by_key, ..extracted }
     }
@@ -174,7 +186,7 @@ impl Values {
     pub(super) fn merge(&mut self, other: &Self) {
         for (key, value) in other.by_key.iter() {
             let key = &key.to_key();
-            self.count(key, Share::of(key, value));
+            self.enter(key, value);
         }
         self.by_key.merge(&other.by_key);
     }
@@ -187,7 +199,22 @@ impl Values {
             && counted.sums == self.sums
             && counted.with_dead_letters.iter().eq(self.with_dead_letters.iter())
             && counted.long_lists.iter().eq(self.long_lists.iter())
+            && counted.declaring.iter().eq(self.declaring.iter())
             && counted.with_stale_names.iter().eq(self.with_stale_names.iter())
+    }
+
+    fn enter(&mut self, key: &StreamKey, value: &Value) {
+        self.count(key, Share::of(key, value));
+        if let Some((declaration, _)) = Declaration::of(value.value_type(), key.name()) {
+            self.declaring.insert((declaration, ValueKey::of(key)), value.value_type());
+        }
+    }
+
+    fn leave(&mut self, key: &StreamKey, value: &Value) {
+        self.discount(key, Share::of(key, value));
+        if let Some((declaration, _)) = Declaration::of(value.value_type(), key.name()) {
+            self.declaring.remove(&(declaration, ValueKey::of(key)));
+        }
     }
 
     fn count(&mut self, key: &StreamKey, share: Share) {

@@ -266,6 +266,10 @@ impl Pending {
     }
 
     /// Records with `start <= id <= end`, in id order.
+    pub fn count_below(&self, id: EntryId) -> usize {
+        self.by_id.rank(&id)
+    }
+
     pub fn range<'a>(
         &'a self,
         start: &'a EntryId,

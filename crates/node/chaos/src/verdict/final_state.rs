@@ -73,7 +73,7 @@ fn read_all(kind: ValueType, key: &[u8]) -> Vec<&[u8]> {
 }
 
 /// The progress of a group.
-pub struct GroupState {
+pub struct BacklogState {
     pub name: String,
     pub last_delivered: EntryId,
     /// The stream's newest entry, or 0-0.
@@ -157,7 +157,7 @@ impl Reader {
         Ok(replies)
     }
 
-    pub async fn groups(&mut self, key: &StreamKey) -> Result<Vec<GroupState>> {
+    pub async fn groups(&mut self, key: &StreamKey) -> Result<Vec<BacklogState>> {
         let mut groups = Vec::new();
         let cursors = self.cursors(key).await?;
         let last = self.ask(&[b"XREVRANGE", key.name(), b"+", b"-", b"COUNT", b"1"]).await?;
@@ -165,7 +165,7 @@ impl Reader {
         for (group, last_delivered) in cursors {
             let oldest_pending =
                 self.pending(key, &group, 1).await?.iter().map(|pending| pending.id).collect();
-            groups.push(GroupState { name: name(&group), last_delivered, newest, oldest_pending });
+            groups.push(BacklogState { name: name(&group), last_delivered, newest, oldest_pending });
         }
         Ok(groups)
     }

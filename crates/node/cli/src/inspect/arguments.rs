@@ -9,7 +9,7 @@ use rivermark_inspect::keys::Type;
 use rivermark_inspect::search::{Filter, FilterError};
 use rivermark_inspect::{Column, GroupColumn, JobState, ListRequest, StreamColumn, Text};
 
-use crate::inspect::condition::Condition;
+use crate::inspect::condition::{Condition, QueueCondition};
 use crate::table::ReportFormat;
 use rivermark_inspect::Position;
 
@@ -21,7 +21,7 @@ Examples:
   rivermark top --view commands --address 10.0.0.2:8379
 
 Keys: the arrows move the cursor, Enter opens a stream's groups or a group's consumers, and Esc goes back. \
-g groups, s streams, l list queues, c commands, n nodes, o sort, r reverse, / filter, q quit. In a pipe, it prints one screen.";
+g groups, s streams, l queues, c commands, n nodes, o sort, r reverse, / filter, q quit. In a pipe, it prints one screen.";
 
 const STREAMS_EXAMPLES: &str = "\
 Examples:
@@ -35,6 +35,14 @@ Examples:
   rivermark groups --fail-if 'wait>10m'    # for cron
 
 Exits with 1 if a condition holds or the stream does not exist, and with 2 if the result is unknown.";
+
+const QUEUES_EXAMPLES: &str = "\
+Examples:
+  rivermark queues --watch                 # the queues in trouble come first
+  rivermark queues 'rq:queue:*' --json
+  rivermark queues --fail-if 'state!=ok'   # for cron
+
+Exits with 1 if a condition holds, and with 2 if the result is unknown.";
 
 const PEEK_EXAMPLES: &str = "\
 Examples:
@@ -59,8 +67,8 @@ pub enum Inspect {
     /// List consumer groups with their states and backlogs
     #[command(after_help = GROUPS_EXAMPLES)]
     Groups(GroupsArguments),
-    /// List the lists that serve as job queues, with their lengths, rates and waiting workers
-    #[command(after_help = "Examples:\n  rivermark queues --watch\n  rivermark queues 'rq:queue:*' --json")]
+    /// List job queues with their states, jobs and rates
+    #[command(after_help = QUEUES_EXAMPLES)]
     Queues(QueuesArguments),
     /// Show entries of a stream without consuming them
     #[command(after_help = PEEK_EXAMPLES)]
@@ -152,6 +160,15 @@ pub struct QueuesArguments {
     /// Only names that match this pattern, like --match
     #[arg(value_name = "PATTERN", value_parser = text(), conflicts_with = "pattern")]
     pub names: Option<Text>,
+    /// Also list the internal lists of libraries, and lists that are only trimmed. JSON always has them
+    #[arg(long)]
+    pub all: bool,
+    /// Exit with 1 if a queue meets a condition such as 'state!=ok', 'wait>10m', 'waiting>1000' or 'failed>0'. May be repeated
+    #[arg(long, value_name = "CONDITION")]
+    pub fail_if: Vec<QueueCondition>,
+    /// Exit with 1 if nothing is listed
+    #[arg(long)]
+    pub fail_if_empty: bool,
     #[command(flatten)]
     pub selection: Selection,
     #[command(flatten)]

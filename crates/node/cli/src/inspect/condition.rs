@@ -3,9 +3,11 @@
 use std::str::FromStr;
 
 use rivermark_input::{duration, list};
-use rivermark_inspect::{GroupColumn, GroupRow, GroupState, ListRequest};
+use rivermark_inspect::queues::{JobKind, QueueRow, QueueState};
+use rivermark_inspect::{BacklogState, GroupColumn, GroupRow, ListRequest};
 
 const FORMS: &str = "write a condition in quotes, such as 'wait>10m', 'backlog>1000', 'lost>0', 'dead-letters>0' or 'state=stopped,losing'";
+const QUEUE_FORMS: &str = "write a condition in quotes, such as 'state!=ok', 'state=stalled', 'wait>10m', 'waiting>1000' or 'failed>0'";
 
 #[derive(Clone, Copy, Debug)]
 struct Metric {
@@ -50,7 +52,7 @@ pub struct Condition {
 #[derive(Clone, Debug)]
 enum Test {
     AtLeast { metric: Metric, bound: u64 },
-    InState(Vec<GroupState>),
+    InState(Vec<BacklogState>),
 }
 
 impl Condition {
@@ -104,46 +106,131 @@ impl FromStr for Condition {
     type Err = String;
 
     fn from_str(typed: &str) -> Result<Self, String> {
-        let text = typed.split_whitespace().collect::<String>().to_lowercase();
-        let (name, rest) = split_after(&text, |c| c.is_ascii_alphabetic() || c == '-');
-        let (operator, value) = split_after(rest, |c| "<>=!".contains(c));
-        let test = match (METRICS.into_iter().find(|metric| metric.name == name), operator) {
-            (Some(metric), ">" | ">=") => {
-                let bound = match name {
-                    "dead-letter-rate" => {
-                        let rate =
-                            value.trim_end_matches("/s").parse().ok().filter(|rate: &f64| *rate >= 0.0);
-                        millionths(
-                            rate.ok_or_else(|| format!("`{value}` is not a number per second, such as 0.5"))?,
-                        )
-                    }
-                    "wait" | "dead-letter-age" => {
-                        u64::try_from(duration::parse(value)?.as_millis()).unwrap_or(u64::MAX)
-                    }
-                    _ => value
-                        .replace([',', '_'], "")
-                        .parse()
-                        .map_err(|_| format!("`{value}` is not a whole number"))?,
-                };
-                Test::AtLeast { metric, bound: bound.saturating_add(u64::from(operator == ">")) }
+        let comparison = Comparison::of(typed);
+        let metric = METRICS.into_iter().find(|metric| metric.name == comparison.name);
+        let test = match metric {
+            Some(metric) => Test::AtLeast { metric, bound: comparison.bound(FORMS)? },
+            None => {
+                let named = comparison.states(&BacklogState::ALL, BacklogState::name, FORMS)?;
+                let is_negated = comparison.operator == "!=";
+                Test::InState(
+                    BacklogState::ALL
+                        .into_iter()
+                        .filter(|state| named.contains(state) != is_negated)
+                        .collect(),
+                )
             }
-            (None, "=" | "==" | "!=") if name == "state" && !list::split(value).is_empty() => {
-                let named = list::split(value).into_iter().map(parse_state).collect::<Result<Vec<_>, _>>()?;
-                let states =
-                    GroupState::ALL.into_iter().filter(|state| named.contains(state) != (operator == "!="));
-                Test::InState(states.collect())
-            }
-            _ => return Err(FORMS.to_owned()),
         };
         Ok(Self { typed: typed.to_owned(), test })
     }
 }
 
-fn parse_state(word: &str) -> Result<GroupState, String> {
-    let state = GroupState::ALL.into_iter().find(|state| state.name() == word);
-    state.ok_or_else(|| {
-        format!("unknown state `{word}`: use {}", GroupState::ALL.map(GroupState::name).join(", "))
-    })
+#[derive(Clone, Debug)]
+pub struct QueueCondition {
+    pub(crate) typed: String,
+    test: QueueTest,
+}
+
+#[derive(Clone, Debug)]
+enum QueueTest {
+    Wait { bound: u64 },
+    Jobs { kind: JobKind, bound: u64 },
+    InState { states: Vec<QueueState>, is_negated: bool },
+}
+
+impl QueueCondition {
+    /// Items that no worker is expected to take are no backlog, and the jobs of a paused queue are meant to wait.
+    pub(crate) fn holds_for(&self, row: &QueueRow) -> bool {
+        match &self.test {
+            QueueTest::Wait { bound } => {
+                row.expects_workers && row.state != QueueState::Paused && row.wait_ms >= Some(*bound)
+            }
+            QueueTest::Jobs { kind, bound } => row.jobs.of(*kind) >= Some(*bound),
+            QueueTest::InState { states, is_negated } => {
+                states.iter().any(|state| row.is_in(*state)) != *is_negated
+            }
+        }
+    }
+}
+
+impl FromStr for QueueCondition {
+    type Err = String;
+
+    fn from_str(typed: &str) -> Result<Self, String> {
+        let mut comparison = Comparison::of(typed);
+        // The words for groups mean the same here.
+        comparison.value = comparison.value.replace(BacklogState::Stopped.name(), QueueState::Stalled.name());
+        let name = if comparison.name == "backlog" { JobKind::Waiting.name() } else { &comparison.name };
+        let test = match JobKind::ALL.into_iter().find(|kind| kind.name() == name) {
+            Some(kind) => QueueTest::Jobs { kind, bound: comparison.bound(QUEUE_FORMS)? },
+            None if name == "wait" => QueueTest::Wait { bound: comparison.bound(QUEUE_FORMS)? },
+            None => QueueTest::InState {
+                states: comparison.states(&QueueState::ALL, QueueState::name, QUEUE_FORMS)?,
+                is_negated: comparison.operator == "!=",
+            },
+        };
+        Ok(Self { typed: typed.to_owned(), test })
+    }
+}
+
+/// A condition without its spaces, in lower case.
+struct Comparison {
+    name: String,
+    operator: String,
+    value: String,
+}
+
+impl Comparison {
+    fn of(typed: &str) -> Self {
+        let text = typed.split_whitespace().collect::<String>().to_lowercase();
+        let (name, rest) = split_after(&text, |c| c.is_ascii_alphabetic() || c == '-');
+        let (operator, value) = split_after(rest, |c| "<>=!".contains(c));
+        Self { name: name.to_owned(), operator: operator.to_owned(), value: value.to_owned() }
+    }
+
+    /// The least value for which it holds. `forms` is the error for another operator.
+    fn bound(&self, forms: &str) -> Result<u64, String> {
+        let Self { name, operator, value } = self;
+        if operator != ">" && operator != ">=" {
+            return Err(forms.to_owned());
+        }
+        let bound = match name.as_str() {
+            "dead-letter-rate" => {
+                let rate = value.trim_end_matches("/s").parse().ok().filter(|rate: &f64| *rate >= 0.0);
+                millionths(rate.ok_or_else(|| format!("`{value}` is not a number per second, such as 0.5"))?)
+            }
+            "wait" | "dead-letter-age" => {
+                u64::try_from(duration::parse(value)?.as_millis()).unwrap_or(u64::MAX)
+            }
+            _ => value
+                .replace([',', '_'], "")
+                .parse()
+                .map_err(|_| format!("`{value}` is not a whole number"))?,
+        };
+        Ok(bound.saturating_add(u64::from(operator == ">")))
+    }
+
+    /// The states that it names. `forms` is the error for a comparison of something else.
+    fn states<S: Copy>(
+        &self,
+        all: &[S],
+        name_of: fn(S) -> &'static str,
+        forms: &str,
+    ) -> Result<Vec<S>, String> {
+        let words = list::split(&self.value);
+        if self.name != "state" || !["=", "==", "!="].contains(&self.operator.as_str()) || words.is_empty() {
+            return Err(forms.to_owned());
+        }
+        let parse = |word: &str| {
+            let state =
+                all.iter().find(|state| name_of(**state).replace(' ', "") == word.replace(['-', '_'], ""));
+            state.copied().ok_or_else(|| {
+                let names: Vec<_> = all.iter().copied().map(name_of).collect();
+                format!("unknown state `{word}`: use {}", names.join(", "))
+            })
+        };
+        words.into_iter().map(parse).collect()
+    }
 }
 
 fn split_after(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
@@ -152,11 +239,14 @@ fn split_after(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
+    use rivermark_inspect::queues::JobCounts;
+    use rivermark_inspect::{Cause, Problem};
+
     use super::*;
 
     #[test]
     fn conditions_hold_exactly_from_their_bound() {
-        let state = GroupState::Stopped;
+        let state = BacklogState::Stopped;
         let row = GroupRow {
             wait_ms: Some(5_400_000),
             undelivered: 1000,
@@ -182,6 +272,34 @@ mod tests {
     }
 
     #[test]
+    fn a_queue_is_ok_unless_it_has_a_problem() {
+        let holds = |text: &str, row: &QueueRow| text.parse::<QueueCondition>().expect(text).holds_for(row);
+        let unserved = QueueRow {
+            state: QueueState::NeverPopped,
+            causes: vec![Problem::of(Cause::NoWorker)],
+            expects_workers: true,
+            wait_ms: Some(90_000),
+            jobs: JobCounts { waiting: 400, failed: Some(1), ..JobCounts::default() },
+            ..QueueRow::default()
+        };
+        for (text, does_not) in [
+            ("state!=ok", "state=ok"),
+            ("state=stalled", "state=behind,paused"),
+            ("state=stopped", "state!=stalled"),
+            ("state = never popped", "state=empty"),
+            ("wait>=90s", "wait>90s"),
+            ("backlog>=400", "waiting>400"),
+            ("failed>0", "active>=0"),
+        ] {
+            assert!(holds(text, &unserved) && !holds(does_not, &unserved), "{text}, {does_not}");
+        }
+        for state in [QueueState::Empty, QueueState::Paused, QueueState::NeverPopped] {
+            assert!(!holds("state!=ok", &QueueRow { state, ..QueueRow::default() }));
+        }
+        assert!("pending>0".parse::<QueueCondition>().is_err_and(|error| error.contains("'waiting>1000'")));
+    }
+
+    #[test]
     fn an_unknown_loss_is_not_taken_for_none() {
         let condition: Condition = "lost>0".parse().unwrap();
         let is_undecided = |lost| condition.doubt(&GroupRow { lost, ..GroupRow::default() }).is_some();
@@ -194,6 +312,7 @@ mod tests {
             proptest::string::bytes_regex("wait>[0-9]{1,20}(h|m|ms)|failed>=[0-9]{1,20}|state!=ok,losing");
         rivermark_fuzz::decoder("corpus/condition", valid.unwrap(), |bytes| {
             drop(String::from_utf8_lossy(bytes).parse::<Condition>());
+            drop(String::from_utf8_lossy(bytes).parse::<QueueCondition>());
         });
     }
 

@@ -34,13 +34,13 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
         let checks_streams =
             fail_if.is_empty() || fail_if.iter().any(|condition| condition.holds_for_loss(u64::MAX));
         if listing.gaps.is_empty() && listing.matched == 0 {
-            return Ok(of_nothing("stream", fail_if, *fail_if_empty));
+            return Ok(of_nothing("stream", !fail_if.is_empty(), *fail_if_empty));
         }
         if listing.gaps.is_empty() && !checks_streams {
             let request = ListRequest { limit: 1, reverse: false, ..selection.request(StreamColumn::Groups) };
             let most: Listing<StreamRow> = client.ask(&request.path()).await?;
             if most.gaps.is_empty() && most.rows.iter().all(|row| row.groups == 0) {
-                return Ok(of_nothing("group", fail_if, *fail_if_empty));
+                return Ok(of_nothing("group", !fail_if.is_empty(), *fail_if_empty));
             }
         }
         for condition in
@@ -70,12 +70,12 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
             if consumers.is_empty() { groups } else { format!("{groups}\n\n{}", consumers.for_stdout()) }
         })?;
         if selection.format == ReportFormat::Table {
-            for line in listing.rows.iter().filter_map(table::mismatch) {
+            for line in listing.rows.iter().flat_map(table::problems) {
                 say_err!("rivermark: {line}");
             }
         }
         if listing.gaps.is_empty() && listing.matched == 0 {
-            return Ok(of_nothing("group", fail_if, *fail_if_empty));
+            return Ok(of_nothing("group", !fail_if.is_empty(), *fail_if_empty));
         }
         if fail_if.is_empty() { Ok(printed) } else { check.evaluate(client, fail_if).await }
     })
@@ -83,12 +83,12 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
 }
 
 /// A typo or a deleted group must not look like a passed check.
-fn of_nothing(noun: &str, conditions: &[Condition], is_failure: bool) -> Verdict {
+pub(super) fn of_nothing(noun: &str, has_conditions: bool, is_failure: bool) -> Verdict {
     if is_failure {
         say_err!("rivermark: found no {noun}");
         return Verdict::Failed;
     }
-    if !conditions.is_empty() {
+    if has_conditions {
         say_err!(
             "rivermark: warning: --fail-if checked nothing, because no {noun} was found; --fail-if-empty makes that a failure"
         );

@@ -67,6 +67,8 @@ pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
             row.group.to_string(),
             if row.is_suspended {
                 format!("{} (suspended)", row.state.name())
+            } else if row.is_paused {
+                format!("{} (paused)", row.state.name())
             } else {
                 row.state.name().to_owned()
             },
@@ -106,15 +108,14 @@ pub(crate) fn consumers(listing: &Listing<GroupRow>) -> Table {
     Table::new(["GROUP", "CONSUMER", "PENDING", "LAST SEEN", "LAST DELIVERY"], 2, rows)
 }
 
-pub(crate) fn mismatch(row: &GroupRow) -> Option<String> {
-    let mismatch = row.mismatch?;
-    Some(format!(
-        "group {} of {}: {} {}",
-        row.group,
-        stream_name(&row.stream, row.db),
-        mismatch.effect(),
-        mismatch.advice()
-    ))
+/// What to do about each problem of a group.
+pub(crate) fn problems(row: &GroupRow) -> Vec<String> {
+    let group = format!("group {} of {}", row.group, stream_name(&row.stream, row.db));
+    let problems = row.distinct_problems().into_iter().filter(|problem| problem.cause.mismatch().is_none());
+    let lines = problems.map(|problem| format!("{group} is {}. {}", problem.state.name(), problem.advice));
+    lines
+        .chain(row.mismatch.map(|mismatch| format!("{group}: {} {}", mismatch.effect(), mismatch.advice())))
+        .collect()
 }
 
 pub(crate) fn gap(gap: &Gap) -> String {

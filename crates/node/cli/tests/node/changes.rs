@@ -262,6 +262,28 @@ fn jobs_delayed_entries_values_and_channels_are_listed() {
 }
 
 #[test]
+fn a_librarys_queue_is_one_row_that_fail_if_can_test() {
+    let shell = Shell::new(&["--shards", "1"]);
+    shell.server.perform(
+        "SADD rq:queues rq:queue:mail\nRPUSH rq:queue:mail a b c\nLMOVE rq:queue:mail rq:queue:mail:intermediate LEFT LEFT\n\
+         LPOP rq:queue:mail:intermediate\nZADD rq:failed:mail 1 d\nSET rq:suspended 1\n",
+    );
+    let table = shell.run("rivermark queues").printed();
+    let rows: Vec<Vec<&str>> =
+        table.lines().skip(1).map(|row| row.split_whitespace().take(4).collect()).collect();
+    assert_eq!(rows, [["rq:queue:mail", "paused", "0", "2"]]);
+    for flag in ["--all", "--json"] {
+        assert!(shell.run(&format!("rivermark queues {flag}")).printed().contains("intermediate"));
+    }
+    shell.run("rivermark queues --fail-if 'state!=ok' --fail-if 'wait>0' --fail-if 'waiting>2'").printed();
+    shell
+        .run("rivermark queues --limit 0 --fail-if 'failed>0'")
+        .ends(1, "queue rq:queue:mail matches failed>0");
+    shell.run("rivermark queues typo --fail-if-empty").ends(1, "found no queue");
+    shell.run("rivermark groups --fail-if 'failed>0'").ends(0, "checked nothing");
+}
+
+#[test]
 fn a_list_that_a_script_pops_is_shown_as_a_queue_and_can_be_deleted() {
     let shell = Shell::new(&[]);
     shell

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_console::backend::Event;
 use rivermark_inspect::{Checkpoint, Recording};
-use rivermark_server::process::clock::unix_ms;
 use rivermark_store::{Cache, CacheError, Change};
 use rivermark_types::ShardId;
 
@@ -86,8 +85,8 @@ impl ChartCache {
             wanted.insert(key);
         }
         wanted.insert(key(QUEUES, &[]));
-        if series_max > 0 {
-            let queues = scanner.queue_trends.lock().save(unix_ms());
+        if series_max > 0 || scanner.queue_trends.lock().has_unsaved_state() {
+            let queues = scanner.queue_trends.lock().save();
             if std::mem::replace(&mut self.queues, queues.clone()) != queues {
                 puts.push((key(QUEUES, &[]), queues));
             }

@@ -132,6 +132,9 @@ impl ClusterQuery {
     /// Asks all replicas, since each has a gap for the time that it was down.
     pub async fn series(&self, request: SeriesRequest) -> Result<Series, Failure> {
         if !may_see_series(&self.account, &request) {
+            if let Some(key) = request.stream.as_ref().filter(|_| request.is_queue) {
+                return Err(Failure::may_not_run_on("llen", key));
+            }
             let keys = if request.stream.is_some() { "the stream" } else { "all keys" };
             let message = format!("this requires permission to run XINFO STREAM and XINFO GROUPS on {keys}");
             return Err(Failure::Forbidden(message));

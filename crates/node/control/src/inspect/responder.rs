@@ -179,7 +179,11 @@ pub(super) fn may_see_series(account: &Principal, request: &SeriesRequest) -> bo
             None => keys.is_all(),
         }
     };
-    may(Visibility::Groups) && may(Visibility::Stream)
+    if request.is_queue {
+        may(Visibility::ListLength)
+    } else {
+        may(Visibility::Groups) && may(Visibility::Stream)
+    }
 }
 
 /// A response whose rows have a `history`.
@@ -294,8 +298,8 @@ impl ReplicaReader<'_> {
             ShardRequest::Keys(request) => self.encode(Ok(self.keys(&request))),
             ShardRequest::Value(request) => self.encode(self.value(request).await),
             ShardRequest::Queues(request) => {
-                let (rows, totals) = self.scanner.queues_of(self.replica);
-                self.encode(Ok(request.select(rows, totals.has_more, self.may)))
+                let (rows, is_partial) = self.scanner.queues_of(self.replica);
+                self.encode(Ok(request.select(rows, is_partial, self.may)))
             }
             ShardRequest::CountDeadLetters(requests) => {
                 self.encode(self.scanner.letters.count(self.replica, requests).await)

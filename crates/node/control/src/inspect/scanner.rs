@@ -10,14 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_commands::{BlobResult, Blobs, MissingBlob};
-use rivermark_inspect::queues::{QueueRow, QueueTrends, ShardLists};
+use rivermark_inspect::queues::{QueueActivity, QueueRow, QueueTrends, registered_queues, survey};
 use rivermark_inspect::{Checkpoint, Checkpoints, Recording, StatsScan, Table};
 use rivermark_raft::{PinnedBlobs, Replica, ReplicaStatus};
 use rivermark_server::cluster::handle::{ClusterHandle, position};
 use rivermark_server::process::clock::unix_ms;
 use rivermark_shards::ShardHost;
 use rivermark_stream::Machine;
-use rivermark_stream::inspect::ListTotals;
 use rivermark_types::{BlobRef, ShardId};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
@@ -39,7 +38,7 @@ const FETCHED_BYTES_MAX: usize = 32 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// One for the sections, and one for the blocks that they list.
 const RESCANS_MAX: usize = 2;
-/// How many streams of a node have a series, and how many groups. Its shards get equal shares.
+/// How many streams of a node have a series, and how many groups and queues. Its shards get equal shares.
 const SERIES_MAX: usize = 1_200;
 
 pub type Tables = Arc<BTreeMap<ShardId, Arc<Table>>>;
@@ -118,17 +117,26 @@ impl StatsScanner {
         Arc::clone(self.pasts.lock().entry(shard).or_default())
     }
 
-    /// Looks at the lists of a replica now. That takes a bounded time, so it needs no scan.
-    pub fn queues_of(&self, replica: &Replica) -> (Vec<QueueRow>, ListTotals) {
+    /// Surveys the queues of a replica now. That takes a bounded time, so it needs no scan. Also returns whether there are more.
+    pub fn queues_of(&self, replica: &Replica) -> (Vec<QueueRow>, bool) {
         let shard = replica.shard();
-        let waiters = self.host.list_waiters(shard);
+        let blocked = self.host.blocked_pops(shard);
         let is_current = is_ready(&replica.status());
-        let now = replica.now();
+        let mut registered = Vec::new();
+        let mut is_partial = false;
+        // Without a hash tag, the set that declares a queue may be on another shard.
+        for other in self.hosted_shards().into_iter().filter_map(|shard| self.cluster.raft.replica(shard)) {
+            let now = other.now();
+            let (queues, has_more) = other.with_machine(|machine| registered_queues(machine, now));
+            registered.extend(queues);
+            is_partial |= has_more;
+        }
         let mut trends = self.queue_trends.lock();
-        let (views, totals) = replica.with_machine(|machine: &Machine| {
-            (machine.list_views(trends.remembered().chain(waiters.keys()), now), machine.list_totals())
-        });
-        (trends.observe(&ShardLists { shard, views, waiters, is_current, now: now.get() }), totals)
+        let now = replica.now();
+        let found =
+            replica.with_machine(|machine| survey(machine, trends.remembered(), &registered, &blocked, now));
+        is_partial |= found.is_partial;
+        (trends.observe(shard, found, is_current), is_partial)
     }
 
     /// Whether a replica has not been scanned since it caught up.
@@ -255,10 +263,17 @@ impl StatsScanner {
             let Some(replica) = self.cluster.raft.replica(shard) else { continue };
             // For the rates, and so that a follower knows its queues when it takes over.
             self.queues_of(&replica);
+            let queues = self.queue_trends.lock().take_activity(shard);
             let before = self.tables().get(&shard).cloned();
-            let (table, scans) =
-                scan_and_record(&replica, before.as_deref(), inherited, &self.past_of(shard), series_max)
-                    .await;
+            let (table, scans) = scan_and_record(
+                &replica,
+                before.as_deref(),
+                inherited,
+                &self.past_of(shard),
+                &queues,
+                series_max,
+            )
+            .await;
             weight += scans * table.weight();
             let table = Arc::new(table);
             // Replacing the old table at once keeps only one shard's rows in memory twice.
@@ -285,6 +300,7 @@ async fn scan_and_record(
     before: Option<&Table>,
     inherited: Option<&Checkpoint>,
     past: &Mutex<ShardPast>,
+    queues: &[QueueActivity],
     series_max: usize,
 ) -> (Table, usize) {
     let status = replica.status();
@@ -297,7 +313,7 @@ async fn scan_and_record(
     let is_current =
         is_ready(&status) && (past.was_current || applied >= past.last_log.unwrap_or(last_log).min(last_log));
     if is_current && past.was_current {
-        past.recording.record(&table, series_max);
+        past.recording.record(&table, queues, series_max);
     }
     if is_current {
         past.saved = None;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_commands::Effect;
+use rivermark_commands::value::ValueType;
 use rivermark_raft::{EncodedPart, Leadership, Replica};
 use rivermark_stream::Machine;
 use rivermark_types::StreamKey;
@@ -73,8 +74,8 @@ impl LeaderWaiters {
         self.state.lock().waiters.blocking_keys(None)
     }
 
-    pub fn of_lists(&self) -> BTreeMap<StreamKey, u64> {
-        self.state.lock().waiters.of_lists()
+    pub fn of_pops(&self) -> BTreeMap<StreamKey, (ValueType, u64)> {
+        self.state.lock().waiters.of_pops()
     }
 
     /// Queues a reader, or redirects it to the leader.

@@ -156,15 +156,13 @@ impl Waiters {
         woken
     }
 
-    /// How many readers wait for each list.
-    pub fn of_lists(&self) -> BTreeMap<StreamKey, u64> {
+    /// How many readers wait to pop from each key, and the type that they expect.
+    pub fn of_pops(&self) -> BTreeMap<StreamKey, (ValueType, u64)> {
         let mut counts = BTreeMap::new();
         for waiter in self.waiters.values() {
-            if let WaitCondition::Pop(wait, ..) = &waiter.condition
-                && wait.kind == ValueType::List
-            {
+            if let WaitCondition::Pop(wait, ..) = &waiter.condition {
                 for key in BTreeSet::from_iter(&wait.keys) {
-                    *counts.entry(key.detached()).or_default() += 1;
+                    counts.entry(key.detached()).or_insert((wait.kind, 0)).1 += 1;
                 }
             }
         }

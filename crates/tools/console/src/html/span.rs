@@ -2,7 +2,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
-use rivermark_inspect::{GroupState, Text};
+use rivermark_inspect::{BacklogState, Text};
 use rivermark_output::human;
 
 use super::chart::Sparkline;
@@ -19,12 +19,12 @@ pub enum Tone {
 }
 
 impl Tone {
-    pub fn of(state: GroupState) -> Self {
+    pub fn of(state: BacklogState) -> Self {
         match state {
-            GroupState::Abandoned => Self::Plain,
-            GroupState::Ok => Self::Good,
-            GroupState::Behind | GroupState::Failing | GroupState::Stuck => Self::Warn,
-            GroupState::Stopped | GroupState::Losing => Self::Bad,
+            BacklogState::Abandoned => Self::Plain,
+            BacklogState::Ok => Self::Good,
+            BacklogState::Behind | BacklogState::Failing | BacklogState::Stuck => Self::Warn,
+            BacklogState::Stopped | BacklogState::Losing => Self::Bad,
         }
     }
 
@@ -95,8 +95,8 @@ impl From<u64> for Span {
     }
 }
 
-impl From<GroupState> for Span {
-    fn from(state: GroupState) -> Self {
+impl From<BacklogState> for Span {
+    fn from(state: BacklogState) -> Self {
         Self::Badge(state.name().to_owned(), Tone::of(state))
     }
 }

@@ -1,4 +1,4 @@
-//! The charts of the cluster, a stream or a group.
+//! The charts of the cluster, a stream, a group or a queue.
 
 use rivermark_inspect::{Failure, Range, SeriesRequest, link};
 use rivermark_output::human;
@@ -9,6 +9,7 @@ use crate::html::{Block, Chart, Line, Metric, Section, Span, Tone, spans};
 const ADDED: Metric =
     Metric { label: "Added", value: |point| Some(point.added_per_second), format: human::rate };
 const READ: Metric = Metric { label: "Read", value: |point| point.delivered_per_second, format: human::rate };
+const TAKEN: Metric = Metric { label: "Taken", ..READ };
 const ACKED: Metric =
     Metric { label: "Acknowledged", value: |point| point.acked_per_second, format: human::rate };
 const LOST: Metric = Metric { label: "Lost", value: |point| point.lost_per_second, format: human::rate };
@@ -29,6 +30,7 @@ pub async fn section(
         db: target.map_or(0, |target| target.db),
         group: target.and_then(|target| target.group.clone()),
         range,
+        is_queue: false,
     };
     let Ok(series) = context.user.ask(request).await else { return Ok(None) };
     let occurs = |metric: &Metric| series.points.iter().filter_map(metric.value).any(|value| value > 0.0);
@@ -39,7 +41,7 @@ pub async fn section(
     rates.extend([READ, ACKED].into_iter().filter(|metric| has_groups && is_known(metric)));
     rates.extend(Some(LOST).filter(occurs));
     let block = if series.points.is_empty() {
-        Block::Empty(spans![format!("No activity was recorded in the last {}.", range.name())])
+        nothing_recorded(range)
     } else {
         let backlog = has_groups.then(|| Chart::new("Backlog", &[BACKLOG], &series, range));
         Block::Charts(
@@ -48,6 +50,26 @@ pub async fn section(
     };
     let path = target.map_or("./", |target| if target.group.is_some() { "group" } else { "stream" });
     Ok(Some(Section::new("Activity", [block]).aside(ranges(context, path, range))))
+}
+
+/// `None` if the user may not see the series.
+pub async fn of_queue(context: &RequestContext<'_>, queue: &Target) -> Result<Option<Section>, Failure> {
+    let range = Range::parse(context.query)?;
+    let request = SeriesRequest::of_queue(queue.stream.clone(), queue.db, range);
+    let Ok(series) = context.user.ask(request).await else { return Ok(None) };
+    let block = if series.points.is_empty() {
+        nothing_recorded(range)
+    } else {
+        Block::Charts(vec![
+            Chart::new("Jobs per second", &[ADDED, TAKEN], &series, range),
+            Chart::new("Backlog", &[BACKLOG], &series, range),
+        ])
+    };
+    Ok(Some(Section::new("Activity", [block]).aside(ranges(context, "queue", range))))
+}
+
+fn nothing_recorded(range: Range) -> Block {
+    Block::Empty(spans![format!("No activity was recorded in the last {}.", range.name())])
 }
 
 fn ranges(context: &RequestContext<'_>, path: &str, current: Range) -> Line {

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use futures_util::join;
 use rivermark_inspect::queues::QueuesRequest;
 use rivermark_inspect::status::{ClusterStatus, Finding, Health, ShardStatus, describe_left};
-use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, StreamColumn, Totals};
+use rivermark_inspect::{BacklogState, Failure, GroupColumn, ListRequest, Parameters, StreamColumn, Totals};
 use rivermark_output::human;
 use rivermark_wire::peer::NodeStatus;
 
@@ -78,7 +78,7 @@ async fn add_streams(page: &mut Page, context: &RequestContext<'_>) -> Result<Ve
     let top_groups = |sort, limit| context.user.ask(ListRequest { sort, limit, ..ListRequest::default() });
     let top_streams = context.user.ask(ListRequest::<StreamColumn> { limit: ROWS, ..ListRequest::default() });
     let (list_queues, streams, groups, groups_with_losses, charts) = join!(
-        context.user.ask(QueuesRequest { limit: ROWS, ..QueuesRequest::default() }),
+        context.user.ask(QueuesRequest::folded(PROBLEM_GROUPS_SHOWN + ROWS)),
         top_streams,
         top_groups(GroupColumn::State, PROBLEM_GROUPS_SHOWN),
         top_groups(GroupColumn::LastLost, ROWS),
@@ -86,20 +86,23 @@ async fn add_streams(page: &mut Page, context: &RequestContext<'_>) -> Result<Ve
     );
     let streams = streams?;
     let mut groups = groups?;
+    let list_queues = list_queues?;
     page.banners.extend(
         verdict::of_gaps(&streams.gaps, context.now)
-            .or_else(|| verdict::of_groups(&groups.totals, context.now)),
+            .or_else(|| verdict::of_backlogs(&groups.totals, &list_queues.totals, context.now)),
     );
-    let list_queues = list_queues?;
-    queues::add_summary(page, &list_queues);
+    page.tiles.extend(queues::tile(&list_queues));
+    page.sections.extend(queues::in_trouble(&list_queues));
+    let longest_queues = queues::longest(&list_queues, ROWS);
     if streams.matched == 0 && groups.matched == 0 {
         if streams.gaps.is_empty() && list_queues.rows.is_empty() {
             page.sections.push(lists::first_steps(context));
         }
+        page.sections.extend(longest_queues);
         return Ok(Vec::new());
     }
     page.tiles.extend(tiles(&streams.totals, &groups.totals));
-    groups.rows.retain(|row| row.state > GroupState::Ok);
+    groups.rows.retain(|row| row.state > BacklogState::Ok);
     if !groups.rows.is_empty() {
         let section = Section::new(
             "Groups that need attention",
@@ -107,6 +110,7 @@ async fn add_streams(page: &mut Page, context: &RequestContext<'_>) -> Result<Ve
         );
         page.sections.push(section.aside(spans![Span::link("All groups", "groups")]));
     }
+    page.sections.extend(longest_queues);
     page.sections.extend(charts?);
     let busiest = Section::new("Busiest streams", [Block::Grid(tables::streams(&streams.rows, context.now))]);
     page.sections.push(busiest.aside(spans![Span::link("All streams", "streams")]));

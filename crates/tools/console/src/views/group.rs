@@ -1,13 +1,14 @@
 //! One group with its consumers and pending entries, and the failed entries of all groups.
 
 use futures_util::future::join_all;
+use rivermark_inspect::queues::QueuesRequest;
 use rivermark_inspect::{
-    ConsumerRow, DeadLetterCount, Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, GroupState,
+    BacklogState, ConsumerRow, DeadLetterCount, Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow,
     JobState, ListRequest, link,
 };
 use rivermark_output::human;
 
-use super::{charts, problems, tables, verdict};
+use super::{charts, problems, queues, tables, verdict};
 use crate::context::{Action, RequestContext, Target};
 use crate::html::{
     Banner, Block, Form, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, name, sentence,
@@ -97,7 +98,7 @@ fn consumers(context: &RequestContext<'_>, group: &GroupRow, gaps: &[Gap]) -> Se
     let row = |row: &ConsumerRow| {
         let mut title = spans![name(&row.consumer), " "];
         if row.is_stuck {
-            title.0.push(GroupState::Stuck.into());
+            title.0.push(BacklogState::Stuck.into());
         }
         let active = row.active_at.map(|at| Span::ago(at, now));
         let mut cells = vec![title, spans![row.pending], spans![Span::ago(row.seen_at, now)], spans![active]];
@@ -191,6 +192,8 @@ pub async fn failed(context: &RequestContext<'_>) -> Result<Page, Failure> {
         ListRequest { sort: GroupColumn::Failed, limit: FAILED_SHOWN + 1, ..ListRequest::default() };
     let mut listing = context.user.ask(request).await?;
     listing.rows.retain(|row| row.failed > 0);
+    let queues =
+        queues::with_failed_jobs(&context.user.ask(QueuesRequest::folded(QueuesRequest::LIMIT_MAX)).await?);
     let mut page = Page::live("Failed entries", "failed");
     page.subtitle = spans![
         "Pending entries that were delivered 5 times or more, or that a consumer has rejected with FATAL."
@@ -199,10 +202,11 @@ pub async fn failed(context: &RequestContext<'_>) -> Result<Page, Failure> {
     if let count @ 1.. = listing.totals.groups_dead_lettering {
         let groups = Span::link(&counted(count, "group has", "groups have"), "groups?state=failing");
         page.banners.push(Banner::new(Tone::Warn, spans![groups, " new dead letters."]));
-    } else if listing.rows.is_empty() && listing.gaps.is_empty() {
+    } else if listing.rows.is_empty() && listing.gaps.is_empty() && queues.is_none() {
         page.banners.push(Banner::new(Tone::Good, spans!["No entry keeps failing."]));
     }
     page.sections = join_all(listing.rows.iter().take(FAILED_SHOWN).map(|row| failed_in(context, row))).await;
+    page.sections.extend(queues);
     if listing.rows.len() > FAILED_SHOWN {
         page.actions = spans![Span::link("More groups have failed entries", "groups?sort=failed")];
     }

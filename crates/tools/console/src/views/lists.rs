@@ -1,6 +1,6 @@
 //! All streams and all groups, filtered, sorted and paged by the server.
 
-use rivermark_inspect::{Column, Failure, GroupState, ListRequest, Listing, Parameters, Text, link};
+use rivermark_inspect::{BacklogState, Column, Failure, ListRequest, Listing, Parameters, Text, link};
 use rivermark_inspect::{GroupColumn, StreamColumn};
 use rivermark_output::human;
 
@@ -39,10 +39,10 @@ pub async fn groups(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let mut abandoned = 0;
     if request.states.is_empty() {
         let count =
-            ListRequest { states: vec![GroupState::Abandoned], offset: 0, limit: 0, ..request.clone() };
+            ListRequest { states: vec![BacklogState::Abandoned], offset: 0, limit: 0, ..request.clone() };
         abandoned = context.user.ask(count).await?.matched;
         request.states =
-            GroupState::ALL.into_iter().filter(|state| *state != GroupState::Abandoned).collect();
+            BacklogState::ALL.into_iter().filter(|state| *state != BacklogState::Abandoned).collect();
     }
     let listing = context.user.ask(request.clone()).await?;
     let mut page = Page::live("Groups", "groups");

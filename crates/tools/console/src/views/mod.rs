@@ -14,6 +14,7 @@ pub(crate) mod keys;
 pub(crate) mod lists;
 pub(crate) mod logs;
 pub(crate) mod policy;
+pub(crate) mod queue;
 pub(crate) mod queues;
 pub(crate) mod search;
 pub(crate) mod stream;

@@ -1,6 +1,8 @@
 //! Streams, groups and entries as tables.
 
-use rivermark_inspect::{Entry, GroupColumn, GroupRow, GroupState, JobState, StreamColumn, StreamRow, link};
+use rivermark_inspect::{
+    BacklogState, Entry, GroupColumn, GroupRow, JobState, StreamColumn, StreamRow, link,
+};
 use rivermark_output::human;
 
 use super::value;
@@ -105,10 +107,10 @@ fn dead_letters(row: &GroupRow) -> Option<String> {
 }
 
 fn state(row: &GroupRow) -> Span {
-    if row.is_suspended && row.state == GroupState::Stopped {
+    if row.is_suspended && row.state == BacklogState::Stopped {
         return Span::Badge("suspended".to_owned(), Tone::Warn);
     }
-    let is_paused = row.state == GroupState::Ok && row.is_paused;
+    let is_paused = row.state == BacklogState::Ok && row.is_paused;
     if is_paused { Span::Badge("paused".to_owned(), Tone::Plain) } else { row.state.into() }
 }
 

@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 
+use rivermark_inspect::queues::QueueTotals;
 use rivermark_inspect::status::{Finding, Health, ShardStatus};
-use rivermark_inspect::{Gap, GroupRow, GroupState, Totals};
+use rivermark_inspect::{BacklogState, Gap, GroupRow, Totals};
 use rivermark_output::human;
 
 use crate::backend::Cluster;
@@ -106,15 +107,19 @@ fn most_needed(cluster: &Cluster) -> Option<u64> {
         .map(|node| node.id)
 }
 
-/// `None` without any groups in use.
-pub fn of_groups(totals: &Totals, now: u64) -> Option<Banner> {
+/// `None` without any groups or queues in use.
+pub fn of_backlogs(totals: &Totals, queues: &QueueTotals, now: u64) -> Option<Banner> {
     let mut banner = Banner::new(Tone::Warn, spans!["Consumers need attention."]);
     for (state, one, many) in [
-        (GroupState::Losing, "group is losing entries", "groups are losing entries"),
-        (GroupState::Stopped, "group has stopped reading", "groups have stopped reading"),
-        (GroupState::Stuck, "group has a stuck consumer", "groups have stuck consumers"),
-        (GroupState::Failing, "group has entries that keep failing", "groups have entries that keep failing"),
-        (GroupState::Behind, "group is falling behind", "groups are falling behind"),
+        (BacklogState::Losing, "group is losing entries", "groups are losing entries"),
+        (BacklogState::Stopped, "group has stopped reading", "groups have stopped reading"),
+        (BacklogState::Stuck, "group has a stuck consumer", "groups have stuck consumers"),
+        (
+            BacklogState::Failing,
+            "group has entries that keep failing",
+            "groups have entries that keep failing",
+        ),
+        (BacklogState::Behind, "group is falling behind", "groups are falling behind"),
     ] {
         if let count @ 1.. = totals.groups_in(state) {
             banner.tone = if banner.lines.is_empty() { Tone::of(state) } else { banner.tone };
@@ -122,6 +127,21 @@ pub fn of_groups(totals: &Totals, now: u64) -> Option<Banner> {
                 Span::Link(counted(count, one, many), format!("groups?state={}", state.name())),
                 "."
             ]);
+        }
+    }
+    for (state, one, many) in [
+        (
+            BacklogState::Stopped,
+            "queue has jobs that no worker takes",
+            "queues have jobs that no worker takes",
+        ),
+        (BacklogState::Behind, "queue is falling behind", "queues are falling behind"),
+    ] {
+        if let count @ 1.. = queues.queues_in(state) {
+            if state == BacklogState::Stopped {
+                banner.tone = Tone::of(state);
+            }
+            banner.lines.push(spans![Span::link(&counted(count, one, many), "queues"), "."]);
         }
     }
     if banner.lines.is_empty() && waits_long(totals.oldest_undelivered_at, totals.oldest_pending_at, now) {
@@ -132,13 +152,22 @@ pub fn of_groups(totals: &Totals, now: u64) -> Option<Banner> {
     if !banner.lines.is_empty() {
         return Some(banner);
     }
-    let summary = match totals.lost {
-        Some(_) => "No active group is stopped, stuck, failing, falling behind or losing entries.",
-        None => LOSSES_UNKNOWN,
-    };
-    let tone = if totals.lost.is_some() { Tone::Good } else { Tone::Plain };
-    (totals.groups_in(GroupState::Ok) > 0)
-        .then(|| Banner::new(tone, spans!["Consumers are keeping up."]).line(spans![summary]))
+    let mut tone = Tone::Good;
+    let mut lines = Vec::new();
+    if totals.groups_in(BacklogState::Ok) > 0 {
+        if totals.lost.is_some() {
+            lines.push(spans![
+                "No active group is stopped, stuck, failing, falling behind or losing entries."
+            ]);
+        } else {
+            tone = Tone::Plain;
+            lines.push(spans![LOSSES_UNKNOWN]);
+        }
+    }
+    if queues.queues_in(BacklogState::Ok) > 0 {
+        lines.push(spans!["No queue is stalled or falling behind."]);
+    }
+    (!lines.is_empty()).then(|| Banner { lines, ..Banner::new(tone, spans!["Consumers are keeping up."]) })
 }
 
 /// For a group without a problem.
@@ -256,13 +285,31 @@ mod tests {
         };
         let totals = Totals {
             lost: Some(0),
-            groups: [(GroupState::Ok, 1)].into(),
+            groups: [(BacklogState::Ok, 1)].into(),
             oldest_pending_at: Some(0),
             ..Totals::default()
         };
         for (now, tone) in [(PENDING_MS_MAX, Tone::Good), (PENDING_MS_MAX + 1, Tone::Warn)] {
             assert_eq!(of_group(&row, now).tone, tone);
-            assert_eq!(of_groups(&totals, now).map(|banner| banner.tone), Some(tone));
+            assert_eq!(
+                of_backlogs(&totals, &QueueTotals::default(), now).map(|banner| banner.tone),
+                Some(tone)
+            );
+        }
+    }
+
+    #[test]
+    fn a_queue_in_trouble_needs_attention_beside_groups_that_keep_up() {
+        let groups = Totals { lost: Some(0), groups: [(BacklogState::Ok, 1)].into(), ..Totals::default() };
+        for (state, tone) in [
+            (BacklogState::Ok, Tone::Good),
+            (BacklogState::Behind, Tone::Warn),
+            (BacklogState::Stopped, Tone::Bad),
+        ] {
+            let queues = QueueTotals { states: [(state, 1)].into(), ..QueueTotals::default() };
+            for groups in [&groups, &Totals::default()] {
+                assert_eq!(of_backlogs(groups, &queues, 0).map(|banner| banner.tone), Some(tone));
+            }
         }
     }
 
@@ -271,8 +318,11 @@ mod tests {
         let text = |lost| figures(&GroupRow { lost, ..GroupRow::default() }).to_string();
         assert!(text(Some(0)).contains("none lost") && text(Some(1350)).contains(", 1,350 lost"));
         assert!(!text(None).contains("none lost") && text(None).contains("upgrade is complete"));
-        let totals = Totals { groups: [(GroupState::Ok, 1)].into(), ..Totals::default() };
-        assert_eq!(of_groups(&totals, 0).map(|banner| banner.tone), Some(Tone::Plain));
+        let totals = Totals { groups: [(BacklogState::Ok, 1)].into(), ..Totals::default() };
+        assert_eq!(
+            of_backlogs(&totals, &QueueTotals::default(), 0).map(|banner| banner.tone),
+            Some(Tone::Plain)
+        );
     }
 
     #[test]

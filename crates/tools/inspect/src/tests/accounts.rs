@@ -8,7 +8,7 @@ use rivermark_types::{DatabaseIndex, EntryId, SessionId, ShardId, Slot, StreamKe
 
 use super::policies::{change, peek};
 use super::{MINUTE, Replica};
-use crate::GroupState::{Failing, Losing, Ok};
+use crate::BacklogState::{Failing, Losing, Ok};
 use crate::policy::{DeadLetter, DeadLetters, DeadLettersRequest, RemovalRequest};
 use crate::series::Subject;
 use crate::{
@@ -196,4 +196,25 @@ fn a_preview_counts_the_trim_that_release_0_4_0_asks_about() {
     let found = peek(&mut replica, &Visibility::ALL, |peek| peek.removal(&request, &super::parse_command))
         .expect("a count");
     assert_eq!((found.entries, found.removed, found.unfinished), (4, 3, 2));
+}
+
+#[test]
+fn trimmed_pending_entries_are_lost_at_once_unless_they_are_still_acknowledged() {
+    let trimmed = || {
+        let mut replica = Replica::with("");
+        replica.upgrade_to(versions::PROTOCOL_VERSION).run(
+            "XGROUP CREATE s g 0 MKSTREAM; XADD s 1 f v; XADD s 2 f v; XADD s 3 f v; XADD s 4 f v; XREADGROUP GROUP g c STREAMS s >",
+        );
+        assert_eq!(replica.run("XDEL s 1").group().lost, Some(0), "a deletion discards its entry");
+        let row = replica.after(1000).run("XTRIM s MAXLEN 1").group();
+        assert_eq!((row.lost, row.lost_for_good(), row.state), (Some(2), Some(0), Losing));
+        replica
+    };
+    let outcome = |commands| {
+        let row = trimmed().after(1000).run(commands).group();
+        (row.lost, row.trimmed_pending, row.state)
+    };
+    assert_eq!(outcome("XAUTOCLAIM s g other 0 0"), (Some(2), 0, Losing));
+    assert_eq!(outcome("XTRIM s MAXLEN 0"), (Some(3), 3, Losing));
+    assert_eq!(outcome("XACK s g 2 3"), (Some(0), 0, Ok));
 }

@@ -4,7 +4,7 @@ use rivermark_types::versions;
 
 use crate::policy::{PolicyChange, TrialRequest};
 use crate::tests::Replica;
-use crate::{Bottleneck, GroupState, Mismatch, Parameters};
+use crate::{BacklogState, Bottleneck, Mismatch, Parameters};
 
 const READ: &str = "XREADGROUP GROUP g c STREAMS s >";
 
@@ -25,7 +25,7 @@ fn with(option: &str, value: &str) -> Replica {
 
 fn feed(replica: &mut Replica, count: usize, fields: &str) -> Option<Mismatch> {
     let row = replica.run(&format!("XADD s * {fields};").repeat(count)).run(READ).group();
-    assert_eq!(row.state, if row.mismatch.is_some() { GroupState::Failing } else { GroupState::Ok });
+    assert_eq!(row.state, if row.mismatch.is_some() { BacklogState::Failing } else { BacklogState::Ok });
     row.mismatch
 }
 

@@ -34,7 +34,7 @@ fn the_series_of_a_stream_follows_its_slot() {
     let mut source = Recording::default();
     let mut target = Recording::default();
     replica.scan();
-    source.record(replica.after(MINUTE).run("XADD a * f v; XADD b * f v").scan(), 10);
+    source.record(replica.after(MINUTE).run("XADD a * f v; XADD b * f v").scan(), &[], 10);
     let recorded = |recording: &Recording| {
         let request =
             |stream: Option<&str>| SeriesRequest { stream: stream.map(Text::of), ..SeriesRequest::default() };

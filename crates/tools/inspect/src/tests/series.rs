@@ -7,7 +7,7 @@ use crate::tests::{MINUTE, Replica};
 const ADD: &str = "XADD s * f v;";
 
 fn request(stream: Option<&str>, group: Option<&str>, range: Range) -> SeriesRequest {
-    SeriesRequest { stream: stream.map(Text::of), db: 0, group: group.map(Text::of), range }
+    SeriesRequest { stream: stream.map(Text::of), db: 0, group: group.map(Text::of), range, is_queue: false }
 }
 
 fn rates(point: &Point) -> (f64, Option<f64>, Option<f64>) {
@@ -28,7 +28,7 @@ fn rates_are_the_same_at_every_resolution_and_however_scans_fall() {
                  XACK s g {id}-1; XREADGROUP GROUP other c COUNT 2 NOACK STREAMS s >"
             ));
         }
-        recording.record(replica.scan(), 10);
+        recording.record(replica.scan(), &[], 10);
     }
     for range in Range::ALL {
         for (stream, group, read) in [(Some("s"), Some("g"), 3.0), (Some("s"), None, 5.0), (None, None, 5.0)]
@@ -51,7 +51,7 @@ fn a_series_keeps_a_week_in_a_fixed_size_and_can_be_restored() {
     let mut sizes = Vec::new();
     for _ in 0..2 {
         for _ in 0..8 * 24 * 12 {
-            recording.record(replica.after(5 * MINUTE).run("XADD s MAXLEN 1 * f v").scan(), 10);
+            recording.record(replica.after(5 * MINUTE).run("XADD s MAXLEN 1 * f v").scan(), &[], 10);
         }
         recording.touch_all();
         sizes.push(recording.take_changed(9).iter().map(|(_, value)| value.len()).sum::<usize>());
@@ -76,7 +76,7 @@ fn only_the_busiest_streams_have_a_series_but_the_sum_covers_all() {
     let mut recording = Recording::default();
     replica.scan();
     let busy: String = (1..=15).map(|number| format!("XADD s{number} * f v;").repeat(number)).collect();
-    recording.record(replica.after(MINUTE).run(&busy).scan(), 3);
+    recording.record(replica.after(MINUTE).run(&busy).scan(), &[], 3);
     let recorded = |recording: &Recording, now| -> Vec<usize> {
         let name = |number| format!("s{number}");
         (1..=15)
@@ -85,7 +85,7 @@ fn only_the_busiest_streams_have_a_series_but_the_sum_covers_all() {
     };
     assert_eq!((recorded(&recording, replica.now), recording.keys().count()), (vec![13, 14, 15], 4));
     assert_eq!(recording.points(&SeriesRequest::default(), replica.now)[0].added_per_second, 2.0);
-    recording.record(replica.after(MINUTE).run("DEL s15; XADD s1 * f v").scan(), 3);
+    recording.record(replica.after(MINUTE).run("DEL s15; XADD s1 * f v").scan(), &[], 3);
     assert_eq!(recorded(&recording, replica.now), [1, 13, 14]);
 }
 
@@ -94,7 +94,7 @@ fn reads_are_unknown_until_the_upgrade_is_complete() {
     let mut replica = Replica::before_upgrade("XGROUP CREATE s g $ MKSTREAM");
     let mut recording = Recording::default();
     replica.scan();
-    recording.record(replica.after(10_000).run(ADD).scan(), 3);
+    recording.record(replica.after(10_000).run(ADD).scan(), &[], 3);
     assert_eq!(rates(&recording.points(&SeriesRequest::default(), replica.now)[0]), (0.1, None, None));
 }
 

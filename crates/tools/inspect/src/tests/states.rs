@@ -4,8 +4,8 @@ use rivermark_commands::command::QueueCommand;
 use rivermark_commands::{Command, PartBuilder};
 use rivermark_types::{DatabaseIndex, EntryId, SessionId, StreamKey, versions};
 
+use crate::BacklogState::{Abandoned, Behind, Failing, Losing, Ok, Stopped, Stuck};
 use crate::GroupRow;
-use crate::GroupState::{Abandoned, Behind, Failing, Losing, Ok, Stopped, Stuck};
 
 use crate::tests::{MINUTE, Replica};
 

@@ -4,7 +4,8 @@ use rivermark_stream::inspect::{GroupView, StreamView};
 use rivermark_types::{EntryId, UnixMillis};
 
 use crate::account::{Account, DeadLetterStats};
-use crate::row::{Bottleneck, GroupRow};
+use crate::backlog::Bottleneck;
+use crate::row::GroupRow;
 use crate::text::{Id, Text};
 
 /// How many of its oldest failed entries are checked for one that a group's policy has given up on.
@@ -14,6 +15,7 @@ pub(super) fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>
     let undelivered = group.undelivered();
     let totals = group.totals();
     let account = Account::of(group);
+    let trimmed_pending = group.trimmed_pending();
     GroupRow {
         stream: Text(stream.key.name().clone()),
         db: stream.key.database().get(),
@@ -25,8 +27,9 @@ pub(super) fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>
         bottleneck: bottleneck(group, undelivered.map_or(0, |(_, count)| count)),
         failed: group.failed,
         lost: account
-            .map(|account| account.lost)
+            .map(|account| account.lost.saturating_add(trimmed_pending))
             .or(totals.map(|totals| totals.missed.saturating_add(totals.lost))),
+        trimmed_pending,
         stream_lost: stream.policy().filter(|policy| policy.removes_acked).map(|_| stream.lost()),
         account,
         dead_letters: Some(DeadLetterStats::of(stream, group)),

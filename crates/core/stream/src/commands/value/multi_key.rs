@@ -10,6 +10,7 @@ use rivermark_types::StreamKey;
 
 use super::{change_collection, has_dead_letters, string};
 use crate::commands::{Change, keys, rename};
+use crate::keyspace::flows::LengthChange;
 use crate::needs::access::Accesses;
 use crate::queries;
 use crate::queries::integer;
@@ -89,8 +90,8 @@ fn execute(change: &mut Change<'_>, write: &MultiKeyWrite) -> Result<Outcome, Re
 
 fn pop(change: &mut Change<'_>, Pop { keys, kind, end, count }: &Pop) -> Result<Outcome, Rejection> {
     let Some(key) = keys.iter().find(|key| change.keyspace.contains(key)) else {
-        for key in keys.iter().filter(|_| *kind == ValueType::List) {
-            note_empty_pop(change, key, *end);
+        for key in keys {
+            note_empty_pop(change, key, *kind, *end);
         }
         return Ok(Outcome::NilArray);
     };
@@ -115,11 +116,15 @@ fn pop(change: &mut Change<'_>, Pop { keys, kind, end, count }: &Pop) -> Result<
     Ok(ValueOutcome::Mixed(reply).into())
 }
 
-fn note_empty_pop(change: &mut Change<'_>, key: &StreamKey, end: End) {
-    if !change.keyspace.is_scratch {
-        change.keyspace.list_ends.record_pop(key, end);
-        change.keyspace.list_flows.record(key, (0, 0), true, change.stamp);
+fn note_empty_pop(change: &mut Change<'_>, key: &StreamKey, kind: ValueType, end: End) {
+    if change.keyspace.is_scratch {
+        return;
     }
+    if kind == ValueType::List {
+        change.keyspace.list_ends.record_pop(key, end);
+    }
+    let empty_pop = LengthChange { kind, before: 0, after: 0, popped_end: Some(end) };
+    change.keyspace.flows.record(key, empty_pop, change.stamp);
 }
 
 /// The push comes first: it may be rejected, and a list that is rotated must not lose its deadline by being empty.
@@ -130,7 +135,7 @@ fn move_item(
 ) -> Result<Outcome, Rejection> {
     let index = if from_end == End::Front { 0 } else { -1 };
     let Outcome::Bytes(item) = read(change, from, ValueRead::List(ListRead::Index(index)))? else {
-        note_empty_pop(change, from, from_end);
+        note_empty_pop(change, from, ValueType::List, from_end);
         return Ok(Outcome::Nil);
     };
     let push = if to_end == End::Front { ListWrite::PushFront } else { ListWrite::PushBack };

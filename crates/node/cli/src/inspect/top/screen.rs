@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use rivermark_dial::http::http_get;
-use rivermark_inspect::queues::{QueueListing, QueuesRequest};
-use rivermark_inspect::{Column, GroupColumn, GroupRow, GroupState, Listing, StreamColumn, StreamRow, Text};
+use rivermark_inspect::queues::{QueueListing, QueueState, QueuesRequest};
+use rivermark_inspect::{
+    BacklogState, Column, GroupColumn, GroupRow, Listing, StreamColumn, StreamRow, Text,
+};
 use rivermark_output::human::{bytes, count, rate};
 use serde::Serialize;
 
@@ -16,9 +18,9 @@ use super::cursor::Subject;
 use super::view_state::{COMMAND_ORDERS, CONSUMER_ORDERS, NODE_ORDERS, QUEUE_ORDERS, Query};
 use crate::client::Client;
 use crate::inspect::arguments::{Selection, View};
-use crate::inspect::queues::queue_table;
+use crate::inspect::queues::{self, queue_table};
 use crate::inspect::table::{self, stream_name};
-use crate::table::{Table, or_unknown};
+use crate::table::{ReportFormat, Table, or_unknown};
 
 /// Rates over a shorter time would jump.
 const READINGS_APART_MIN: Duration = Duration::from_millis(500);
@@ -32,7 +34,7 @@ pub(super) struct Screen {
     cluster: Cluster,
     streams: Listing<StreamRow>,
     groups: Listing<GroupRow>,
-    /// Unless it is the chosen view, only the longest. Empty if the node is of an earlier release.
+    /// Unless it is the chosen view, only the first. Empty if the node is of an earlier release.
     queues: QueueListing,
     commands: Vec<CommandRow>,
     nodes: Vec<NodeRow>,
@@ -94,13 +96,18 @@ impl<'a> ScreenFetcher<'a> {
     }
 
     async fn queues(&self, query: &Query) -> anyhow::Result<QueueListing> {
-        let mut request = QueuesRequest { pattern: None, db: self.selection.db, limit: 1 };
+        let mut request = QueuesRequest {
+            db: self.selection.db,
+            is_folded: self.selection.format == ReportFormat::Table,
+            limit: 1,
+            ..QueuesRequest::default()
+        };
         if query.view != View::Queues {
-            return Ok(self.client.ask(&request.path()).await.unwrap_or_default());
+            return Ok(queues::fetch(self.client, &request).await.unwrap_or_default());
         }
         request.pattern.clone_from(&query.pattern);
         request.limit = QueuesRequest::LIMIT_MAX;
-        let listing: QueueListing = self.client.ask(&request.path()).await?;
+        let listing = queues::fetch(self.client, &request).await?;
         let rows = query.arrange(listing.rows, QUEUE_ORDERS, |row| row.key.as_ref(), self.selection.limit);
         Ok(QueueListing { rows, ..listing })
     }
@@ -155,9 +162,9 @@ impl Screen {
     pub(super) fn summary(&self) -> Vec<String> {
         let streams = &self.streams.totals;
         let groups = &self.groups.totals;
-        let in_trouble = GroupState::ALL
+        let in_trouble = BacklogState::ALL
             .into_iter()
-            .filter(|state| *state != GroupState::Ok && groups.groups_in(*state) > 0);
+            .filter(|state| *state != BacklogState::Ok && groups.groups_in(*state) > 0);
         let states: String = in_trouble
             .map(|state| format!(", {} {}", count(groups.groups_in(state)), state.name()))
             .collect();
@@ -178,16 +185,21 @@ impl Screen {
                 count(groups.failed)
             ),
         ];
-        if let Some(longest) = self.queues.rows.iter().max_by_key(|row| row.length) {
+        if !self.queues.rows.is_empty() {
             let totals = &self.queues.totals;
+            let states: String =
+                [(BacklogState::Stopped, QueueState::Stalled), (BacklogState::Behind, QueueState::Behind)]
+                    .into_iter()
+                    .filter(|(state, _)| totals.queues_in(*state) > 0)
+                    .map(|(state, word)| format!(", {} {}", count(totals.queues_in(state)), word.name()))
+                    .collect();
             lines.push(format!(
-                "List queues: {}   items: {}   in/s: {}   out/s: {}   longest: {} ({})",
+                "Queues: {}{states}   waiting: {}   in/s: {}   out/s: {}   failed: {}",
                 count(totals.queues),
-                count(totals.length),
+                count(totals.waiting_jobs),
                 rate(totals.added_per_second),
                 rate(totals.removed_per_second),
-                stream_name(&longest.key, longest.db),
-                count(longest.length)
+                count(totals.failed_jobs)
             ));
         }
         let lost = groups.lost.unwrap_or(0).max(streams.streams_lost);
@@ -202,7 +214,15 @@ impl Screen {
             .findings()
             .chain(self.groups.gaps.iter().map(table::gap))
             .chain(left_out)
-            .chain(self.groups.rows.iter().filter_map(table::mismatch).take(1));
+            .chain(
+                self.groups
+                    .rows
+                    .iter()
+                    .filter(|row| row.mismatch.is_some())
+                    .filter_map(|row| table::problems(row).pop())
+                    .take(1),
+            )
+            .chain(self.queues.rows.iter().filter_map(|row| queues::problem(row, self.queues.now)).take(1));
         lines.extend(notes.map(|note| format!("- {note}")));
         lines
     }
@@ -220,7 +240,7 @@ impl Screen {
             }
             (_, View::Groups) => ("Groups".to_owned(), self.groups.matched),
             (_, View::Streams) => ("Streams".to_owned(), self.streams.matched),
-            (_, View::Queues) => ("List queues".to_owned(), self.queues.totals.queues),
+            (_, View::Queues) => ("Queues".to_owned(), self.queues.totals.queues),
             (_, View::Commands) => ("Commands".to_owned(), 0),
             (_, View::Nodes) => ("Nodes".to_owned(), 0),
         };

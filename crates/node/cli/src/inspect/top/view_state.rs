@@ -34,7 +34,9 @@ pub(super) const NODE_ORDERS: &[Order<NodeRow>] = &[
 ];
 
 pub(super) const QUEUE_ORDERS: &[Order<QueueRow>] = &[
-    ("length", |row| Some(row.length)),
+    ("length", |row| Some(row.jobs.waiting)),
+    ("state", |row| Some(row.backlog_state() as u64)),
+    ("wait", |row| row.wait_ms),
     ("in", |row| row.added_per_second.map(|rate| (rate * 1000.0) as u64)),
     ("out", |row| row.removed_per_second.map(|rate| (rate * 1000.0) as u64)),
     ("waiting", |row| Some(row.waiting)),

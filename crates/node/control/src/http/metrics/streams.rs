@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rivermark_cluster::users::DEFAULT_USER;
 use rivermark_config::Config;
-use rivermark_inspect::{DeadLetterCount, GroupRow, GroupState, Mismatch, StreamRow, Table, Text, Totals};
+use rivermark_inspect::{BacklogState, DeadLetterCount, GroupRow, Mismatch, StreamRow, Table, Text, Totals};
 use rivermark_output::printable;
 use rivermark_types::ShardId;
 use rivermark_types::glob::glob_matches;
@@ -138,7 +138,7 @@ fn totals(shard: ShardId, totals: &Totals, letters: Option<DeadLetterCount>, out
             totals.mismatches.get(&cause).copied().unwrap_or(0),
         );
     }
-    for state in GroupState::ALL {
+    for state in BacklogState::ALL {
         out.add("rivermark_groups", &[shard, ("state", state.name())], totals.groups_in(state));
     }
 }
@@ -167,9 +167,10 @@ fn group(row: &GroupRow, letters: Option<DeadLetterCount>, out: &mut Exposition)
     out.add("redis_stream_group_consumers", &labels, row.consumers);
     out.add("redis_stream_group_last_delivered_id", &labels, row.last_delivered_id.0.ms);
     out.add("rivermark_group_failed_entries", &labels, row.failed);
+    out.add("rivermark_group_trimmed_pending_entries", &labels, row.trimmed_pending);
     out.add("rivermark_group_queued_entries", &labels, row.queued);
     for (name, total) in [
-        ("rivermark_group_lost_entries_total", row.lost),
+        ("rivermark_group_lost_entries_total", row.lost_for_good()),
         ("rivermark_group_delivered_entries_total", row.delivered),
         ("rivermark_group_acked_entries_total", row.acked),
         ("rivermark_group_offered_entries_total", row.account.map(|account| account.offered)),

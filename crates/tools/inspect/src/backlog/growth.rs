@@ -1,6 +1,7 @@
 //! Tells a backlog that grows from one that fluctuates, or that a burst has left.
 
 use rivermark_commands::codec::wire_struct;
+use serde::{Deserialize, Serialize};
 
 const SUSTAINED_AFTER_MS: u64 = 30_000;
 /// Growth by fewer entries, or by less than one part in [`GROWTH_DIVISOR`], is noise.
@@ -12,7 +13,7 @@ const SHRINKING_AFTER_MS: u64 = 60_000;
 const LEVEL_AFTER_MS: u64 = 600_000;
 
 /// A period in which a backlog has not fallen below the size at which it began.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Growth {
     pub since_at: u64,
     start: u64,
