@@ -1,6 +1,7 @@
 """A producer or a worker of one job queue: `backlog_program.py LIBRARY URL QUEUE ROLE`.
 
-The role is `work`, `steady` (five slow jobs a second), `mixed` (bursts, retries and scheduled jobs), or a number of jobs to add at once.
+The role is `work`, `steady` (five slow jobs a second), `mixed` (bursts, retries and scheduled jobs), or a number of
+jobs to add at once.
 """
 
 import asyncio

@@ -211,12 +211,12 @@ impl QueueRow {
 
     /// Removes what the user may not see. Returns false if that is the whole row.
     pub(super) fn restrict(&mut self, may: Permissions<'_>) -> bool {
-        let Self { db, jobs, keys, .. } = self;
+        let Self { key: own, db, jobs, keys, .. } = self;
         let may_count = |kind: KeyType, key: &Text| match kind {
             KeyType::Value(ValueType::List) => may(Visibility::ListLength, *db, &key.0),
             _ => may(Visibility::of_contents(kind), *db, &key.0),
         };
-        for hidden in keys.extract_if(.., |part| !may_count(part.kind.0, &part.key)) {
+        for hidden in keys.extract_if(.., |part| part.key != *own && !may_count(part.kind.0, &part.key)) {
             if let Some(count) = jobs.optional(hidden.holds) {
                 *count = None;
             }

@@ -74,12 +74,9 @@ impl QueueTrends {
     /// A program may pop from a new list for each request.
     fn forget_unused(&mut self) {
         let count_max = 2 * FOLLOWED_KEYS_MAX * self.shards.max(1);
-        if self.trackers.len() <= count_max {
-            return;
-        }
-        let remembered = self.trackers.iter().filter(|(_, it)| it.is_remembered() && !it.known.is_declared);
-        let mut by_use: Vec<_> = remembered.map(|(key, tracker)| (tracker.used_at, key.clone())).collect();
-        let Some(surplus @ 1..) = by_use.len().checked_sub(count_max) else { return };
+        let unused = || self.trackers.iter().filter(|(_, it)| it.is_remembered() && !it.known.is_declared);
+        let Some(surplus @ 1..) = unused().count().checked_sub(count_max) else { return };
+        let mut by_use: Vec<_> = unused().map(|(key, tracker)| (tracker.used_at, key.clone())).collect();
         by_use.select_nth_unstable(surplus - 1);
         for (_, key) in &by_use[..surplus] {
             self.trackers.remove(key);
