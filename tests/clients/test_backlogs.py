@@ -10,6 +10,7 @@ import time
 import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -129,8 +130,9 @@ def test_every_queue_in_trouble_is_noticed_within_two_minutes(site: Site) -> Non
         site.cluster.restart(node)
     for node in range(3):
         site.cluster.kill(node)
-    for node in range(3):
-        site.cluster.restart(node)
+    # A node answers only once a majority is back.
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(site.cluster.restart, range(3)))
     site.cluster.client().set("probe", 1)
     assert site.causes().items() >= unserved.items()
 

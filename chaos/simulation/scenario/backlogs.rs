@@ -13,7 +13,7 @@ use super::{ScenarioResult, expect, leader_of, wait};
 use crate::calls::retry;
 use crate::cluster::latest_topology;
 use crate::final_checks::{get_json, get_text};
-use crate::world::World;
+use crate::world::{Repair, World};
 
 const ROUND: Duration = Duration::from_secs(10);
 /// Enough for the minute after which a queue is stalled.
@@ -52,6 +52,7 @@ pub(super) fn report_across_a_failover(world: &mut World) -> ScenarioResult {
             let (index, _) = expect(world, "the shard has a leader", |world| leader_of(world, shard))?;
             nodes.retain(|node| *node != world.machines[index].id);
             world.go_down(index, Unsynced::Kept);
+            world.repair_at(Duration::MAX, Repair::Start(index));
         }
         let nodes = nodes.clone();
         let checked = run_client(world, "worker", async move {
