@@ -64,6 +64,7 @@ const RUNS: [(&str, &[&str]); 8] = [
             "881:unserved-clients",
             "882:flapping",
             "32001:flapping",
+            "42015:flapping",
             "883:overload+scripts",
             "884:backlogs+values",
         ],

@@ -54,6 +54,8 @@ impl LeaderBalancer {
         let mut observed = self.observe();
         let mut since = Instant::now();
         let mut targets = None;
+        // A node that keeps failing does not say so while it is down, nor for a moment after that.
+        let mut saw_failing_peer: Option<Instant> = None;
         let mut rounds = ticker.ticks(LAG_SAMPLE_INTERVAL);
         loop {
             tokio::select! {
@@ -64,6 +66,9 @@ impl LeaderBalancer {
             for replica in &self.hosted.all() {
                 replica.sample_log_end();
             }
+            if self.has_failing_peer() {
+                saw_failing_peer = Some(Instant::now());
+            }
             let now = self.observe();
             if now != observed {
                 observed = now;
@@ -73,7 +78,8 @@ impl LeaderBalancer {
                 let targets = targets.get_or_insert_with(|| {
                     leader_targets(&self.view.topology(), &observed.leaders, &observed.may_lead)
                 });
-                let is_unsettled = since.elapsed() < REPEAT_WITHIN && self.has_failing_peer();
+                let is_unsettled = since.elapsed() < REPEAT_WITHIN
+                    && saw_failing_peer.is_some_and(|at| at.elapsed() < REPEAT_WITHIN);
                 if self.move_all(targets, is_unsettled).await {
                     since = Instant::now();
                 }
