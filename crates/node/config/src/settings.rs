@@ -243,6 +243,9 @@ settings! {
     /// Whether other machines may use the console as the user "default" while that user needs no password.
     /// Set it only if something else guards the HTTP port, such as a container that publishes it on loopback.
     "console-open" console_open: bool = false, flag("BOOL");
+    /// Lists and sorted sets that are no queues although clients pop from them, as a list of patterns; empty: none.
+    /// They get no row, state or alert. Give every node the same patterns.
+    "queues-exclude" queues_exclude: List = List::default(), flag("PATTERNS");
     /// The streams and list queues that get their own metrics, as a list of patterns; empty: none.
     /// `/metrics` needs no login, so anybody who reaches it can read the names of these keys, and of their groups.
     "metrics-streams" metrics_streams: List = List::default(), flag("PATTERNS");

@@ -109,7 +109,11 @@ impl Node {
         ));
         let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));
 
-        let scanner = Arc::new(StatsScanner::new(Arc::clone(&cluster), Arc::clone(&host)));
+        let scanner = Arc::new(StatsScanner::new(
+            Arc::clone(&cluster),
+            Arc::clone(&host),
+            config.queues_exclude.0.clone(),
+        ));
         let responder = Arc::new(Responder {
             cluster: Arc::clone(&cluster),
             access: Arc::clone(&access),

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::declared::{LibraryQueue, registered_queues};
 pub use self::row::{JobCounts, JobKind, QueueKey, QueueRow, QueueState, Role};
-pub use self::survey::{BlockedPops, Survey, survey};
+pub use self::survey::{BlockedPops, Coverage, Survey, survey};
 pub use self::trends::{QueueActivity, QueueTrends};
 use crate::backlog::BacklogState;
 use crate::parameters::{Parameters, link};
@@ -50,6 +50,7 @@ pub struct QueueTotals {
     /// Like the following fields, without the internal keys of libraries.
     pub added_per_second: f64,
     pub removed_per_second: f64,
+    /// In the queues that expect workers.
     pub waiting_jobs: u64,
     pub failed_jobs: u64,
     /// How many queues that expect workers are `ok`, `behind` or `stopped`.
@@ -63,6 +64,9 @@ pub struct QueueListing {
     pub totals: QueueTotals,
     /// Whether a shard has more long lists or declared queues than it follows.
     pub is_partial: bool,
+    /// Whether it has more declared queues. They may have problems that nothing reports.
+    #[serde(default)]
+    pub lacks_queues: bool,
     /// The longest first.
     pub rows: Vec<QueueRow>,
     /// False from a node of an earlier release. See [`Self::with_states`].
@@ -108,12 +112,13 @@ impl QueuesRequest {
     }
 
     /// One shard's part of the listing.
-    pub fn select(&self, mut rows: Vec<QueueRow>, is_partial: bool, may: Permissions<'_>) -> QueueListing {
+    pub fn select(&self, mut rows: Vec<QueueRow>, coverage: Coverage, may: Permissions<'_>) -> QueueListing {
         rows.retain_mut(|row| self.matches(row) && row.restrict(may));
         let totals = QueueTotals::of(&rows);
         QueueListing {
             totals,
-            is_partial,
+            is_partial: coverage.lacks_long_lists || coverage.lacks_queues,
+            lacks_queues: coverage.lacks_queues,
             rows: self.first_of(rows),
             has_states: true,
             ..QueueListing::default()
@@ -126,6 +131,7 @@ impl QueuesRequest {
             let part = QueueListing { now, ..part }.with_states();
             all.totals.add(&part.totals);
             all.is_partial |= part.is_partial;
+            all.lacks_queues |= part.lacks_queues;
             all.rows.extend(part.rows.into_iter().filter(|row| self.matches(row)));
         }
         QueueListing { rows: self.first_of(all.rows), ..all }
@@ -181,9 +187,9 @@ impl QueueTotals {
             }
             totals.added_per_second += row.added_per_second.unwrap_or(0.0);
             totals.removed_per_second += row.removed_per_second.unwrap_or(0.0);
-            totals.waiting_jobs += row.jobs.waiting;
             totals.failed_jobs += row.jobs.failed.unwrap_or(0);
             if row.expects_workers {
+                totals.waiting_jobs += row.jobs.waiting;
                 *totals.states.entry(row.backlog_state()).or_default() += 1;
             }
         }

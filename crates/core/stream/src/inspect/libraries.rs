@@ -25,6 +25,8 @@ pub enum Contents {
     Locked,
     /// A sorted set of active jobs by the second in which their leases end.
     Leased,
+    /// A set of the keys of RQ's workers. Such a hash expires soon after its worker has died.
+    Workers,
     /// A sorted set.
     Failed,
     /// A hash of the messages of all queues that Celery's workers have reserved.
@@ -73,6 +75,7 @@ impl Library {
                 ("queue:*", LEFT),
                 ("queue:*:intermediate", Contents::Internal),
                 ("wip:*", Contents::Leased),
+                ("workers:*", Contents::Workers),
                 ("scheduled:*", Contents::Delayed(1)),
                 ("failed:*", Contents::Failed),
                 ("suspended", Contents::PausedIfExists),
@@ -115,6 +118,11 @@ impl Library {
         }
     }
 
+    /// Whether its keys show that a worker with a job is alive.
+    pub fn has_leases(self) -> bool {
+        !matches!(self, Self::Celery | Self::Resque)
+    }
+
     /// If its queues hold ids, the key of a job is this, followed by the id.
     pub fn job_key(self) -> Option<&'static str> {
         match self {
@@ -131,9 +139,10 @@ const CELERY_INTERNALS: [&[u8]; 2] = [b".pidbox", b"celeryev"];
 pub const CELERY_SEPARATOR: &[u8] = b"\x06\x16";
 pub const RESQUE_PREFIX: &[u8] = b"resque:";
 pub const BULL_PREFIX: &[u8] = b"bull:";
-/// The endings of keys that confirm a queue of BullMQ, and then one of Bull.
-pub const BULL_PROOFS: [(&[u8], Library); 3] =
-    [(b":meta", Library::BullMq), (b":prioritized", Library::BullMq), (b":id", Library::Bull)];
+/// The endings of keys that confirm a queue of BullMQ or Bull.
+pub const BULL_PROOFS: [&[u8]; 2] = [b":meta", b":id"];
+/// The endings of keys that only BullMQ has.
+pub const BULLMQ_KEYS: [&[u8]; 2] = [b":meta", b":prioritized"];
 
 /// How a key reveals a library's queues, even if no worker has ever asked for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

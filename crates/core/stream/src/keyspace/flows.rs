@@ -28,6 +28,7 @@ pub struct Flow {
     /// The last pop, whether or not it got an item.
     pub asked: Option<(UnixMillis, End)>,
     pub popped_at: Option<UnixMillis>,
+    pub added_at: Option<UnixMillis>,
     /// When the key last got its first item.
     pub filled_at: Option<UnixMillis>,
     /// Whether items were added after the last removal.
@@ -61,6 +62,7 @@ impl Flow {
             removed: 0,
             asked: None,
             popped_at: None,
+            added_at: None,
             filled_at: None,
             has_grown: false,
             left: (0, 0),
@@ -73,6 +75,9 @@ impl Flow {
         self.removed += before.saturating_sub(after) as u64;
         if before != after {
             self.has_grown = after > before;
+        }
+        if after > before {
+            self.added_at = Some(now);
         }
         if before == 0 && after > 0 {
             self.filled_at = Some(now);

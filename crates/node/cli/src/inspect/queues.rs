@@ -75,7 +75,9 @@ fn check(listing: &QueueListing, conditions: &[QueueCondition]) -> Verdict {
             return Verdict::Failed;
         }
     }
-    let is_complete = listing.gaps.is_empty() && listing.totals.queues == listing.rows.len() as u64;
+    let is_complete = listing.gaps.is_empty()
+        && !listing.lacks_queues
+        && listing.totals.queues == listing.rows.len() as u64;
     if is_complete { Verdict::Done } else { Verdict::Unknown }
 }
 

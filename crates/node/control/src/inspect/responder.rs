@@ -298,8 +298,8 @@ impl ReplicaReader<'_> {
             ShardRequest::Keys(request) => self.encode(Ok(self.keys(&request))),
             ShardRequest::Value(request) => self.encode(self.value(request).await),
             ShardRequest::Queues(request) => {
-                let (rows, is_partial) = self.scanner.queues_of(self.replica);
-                self.encode(Ok(request.select(rows, is_partial, self.may)))
+                let (rows, coverage) = self.scanner.queues_of(self.replica);
+                self.encode(Ok(request.select(rows, coverage, self.may)))
             }
             ShardRequest::CountDeadLetters(requests) => {
                 self.encode(self.scanner.letters.count(self.replica, requests).await)

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_commands::{BlobResult, Blobs, MissingBlob};
-use rivermark_inspect::queues::{QueueActivity, QueueRow, QueueTrends, registered_queues, survey};
+use rivermark_inspect::queues::{Coverage, QueueActivity, QueueRow, QueueTrends, registered_queues, survey};
 use rivermark_inspect::{Checkpoint, Checkpoints, Recording, StatsScan, Table};
 use rivermark_raft::{PinnedBlobs, Replica, ReplicaStatus};
 use rivermark_server::cluster::handle::{ClusterHandle, position};
@@ -91,14 +91,14 @@ impl ScanResult {
 }
 
 impl StatsScanner {
-    pub fn new(cluster: Arc<ClusterHandle>, host: Arc<ShardHost>) -> Self {
+    pub fn new(cluster: Arc<ClusterHandle>, host: Arc<ShardHost>, excluded_queues: Vec<String>) -> Self {
         Self {
             cluster,
             latest: watch::Sender::default(),
             wanted: Notify::new(),
             pasts: Mutex::default(),
             host,
-            queue_trends: Mutex::default(),
+            queue_trends: Mutex::new(QueueTrends::excluding(excluded_queues)),
             letters: DeadLetterIndexes::default(),
         }
     }
@@ -117,26 +117,27 @@ impl StatsScanner {
         Arc::clone(self.pasts.lock().entry(shard).or_default())
     }
 
-    /// Surveys the queues of a replica now. That takes a bounded time, so it needs no scan. Also returns whether there are more.
-    pub fn queues_of(&self, replica: &Replica) -> (Vec<QueueRow>, bool) {
+    /// Surveys the queues of a replica now. That takes a bounded time, so it needs no scan.
+    pub fn queues_of(&self, replica: &Replica) -> (Vec<QueueRow>, Coverage) {
         let shard = replica.shard();
         let blocked = self.host.blocked_pops(shard);
         let is_current = is_ready(&replica.status());
         let mut registered = Vec::new();
-        let mut is_partial = false;
+        let mut lacks_queues = false;
         // Without a hash tag, the set that declares a queue may be on another shard.
         for other in self.hosted_shards().into_iter().filter_map(|shard| self.cluster.raft.replica(shard)) {
             let now = other.now();
             let (queues, has_more) = other.with_machine(|machine| registered_queues(machine, now));
             registered.extend(queues);
-            is_partial |= has_more;
+            lacks_queues |= has_more;
         }
         let mut trends = self.queue_trends.lock();
         let now = replica.now();
         let found =
             replica.with_machine(|machine| survey(machine, trends.remembered(), &registered, &blocked, now));
-        is_partial |= found.is_partial;
-        (trends.observe(shard, found, is_current), is_partial)
+        let mut coverage = found.coverage;
+        coverage.lacks_queues |= lacks_queues;
+        (trends.observe(shard, found, is_current), coverage)
     }
 
     /// Whether a replica has not been scanned since it caught up.

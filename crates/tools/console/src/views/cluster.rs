@@ -89,7 +89,7 @@ async fn add_streams(page: &mut Page, context: &RequestContext<'_>) -> Result<Ve
     let list_queues = list_queues?;
     page.banners.extend(
         verdict::of_gaps(&streams.gaps, context.now)
-            .or_else(|| verdict::of_backlogs(&groups.totals, &list_queues.totals, context.now)),
+            .or_else(|| verdict::of_backlogs(&groups.totals, &list_queues, context.now)),
     );
     page.tiles.extend(queues::tile(&list_queues));
     page.sections.extend(queues::in_trouble(&list_queues));

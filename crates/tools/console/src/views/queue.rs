@@ -26,7 +26,7 @@ pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
             return Ok(page);
         }
         return Err(Failure::Missing(format!(
-            "there is no queue `{}` in database {}: it has no jobs, and no worker has asked for one lately",
+            "there is no queue `{}` in database {}: it has no jobs and no worker has asked for one lately, or this user may not see it",
             target.stream, target.db
         )));
     };
@@ -113,7 +113,12 @@ async fn next_jobs(context: &RequestContext<'_>, queue: &QueueRow) -> Section {
         rows.extend(members.iter().map(|member| job(queue, member)));
     }
     let rows = rows.into_iter().enumerate().map(|(index, job)| Row::new(index, [spans![job]]));
-    Section::new("Next jobs", [Block::grid_or(Grid::new([Heading::wide("Job")], rows), "No job is waiting.")])
+    let none = if queue.jobs.waiting == 0 {
+        "No job is waiting."
+    } else {
+        "Workers have just taken them, or this user may not read them."
+    };
+    Section::new("Next jobs", [Block::grid_or(Grid::new([Heading::wide("Job")], rows), none)])
 }
 
 fn job(queue: &QueueRow, member: &Member) -> Span {

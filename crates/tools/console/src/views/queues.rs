@@ -41,9 +41,10 @@ pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
 }
 
 pub(super) fn tile(listing: &QueueListing) -> Option<Tile> {
-    let queues = counted(listing.totals.queues, "queue", "queues");
+    let served: u64 = listing.totals.states.values().sum();
+    let queues = counted(served, "queue", "queues");
     let at_least = if listing.is_partial || !listing.gaps.is_empty() { "at least, " } else { "" };
-    (!listing.rows.is_empty())
+    (served > 0)
         .then(|| Tile::new("Waiting in queues", listing.totals.waiting_jobs, spans![at_least, "in ", queues]))
 }
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use rivermark_inspect::queues::QueueTotals;
+use rivermark_inspect::queues::QueueListing;
 use rivermark_inspect::status::{Finding, Health, ShardStatus};
 use rivermark_inspect::{BacklogState, Gap, GroupRow, Totals};
 use rivermark_output::human;
@@ -108,7 +108,8 @@ fn most_needed(cluster: &Cluster) -> Option<u64> {
 }
 
 /// `None` without any groups or queues in use.
-pub fn of_backlogs(totals: &Totals, queues: &QueueTotals, now: u64) -> Option<Banner> {
+pub fn of_backlogs(totals: &Totals, listing: &QueueListing, now: u64) -> Option<Banner> {
+    let queues = &listing.totals;
     let mut banner = Banner::new(Tone::Warn, spans!["Consumers need attention."]);
     for (state, one, many) in [
         (BacklogState::Losing, "group is losing entries", "groups are losing entries"),
@@ -148,6 +149,9 @@ pub fn of_backlogs(totals: &Totals, queues: &QueueTotals, now: u64) -> Option<Ba
         banner
             .lines
             .push(spans![Span::link("Some entries have waited for a long time", "groups?sort=wait"), "."]);
+    }
+    if listing.lacks_queues {
+        banner.lines.push(spans!["There are too many queues to watch them all."]);
     }
     if !banner.lines.is_empty() {
         return Some(banner);
@@ -292,7 +296,7 @@ mod tests {
         for (now, tone) in [(PENDING_MS_MAX, Tone::Good), (PENDING_MS_MAX + 1, Tone::Warn)] {
             assert_eq!(of_group(&row, now).tone, tone);
             assert_eq!(
-                of_backlogs(&totals, &QueueTotals::default(), now).map(|banner| banner.tone),
+                of_backlogs(&totals, &QueueListing::default(), now).map(|banner| banner.tone),
                 Some(tone)
             );
         }
@@ -306,7 +310,8 @@ mod tests {
             (BacklogState::Behind, Tone::Warn),
             (BacklogState::Stopped, Tone::Bad),
         ] {
-            let queues = QueueTotals { states: [(state, 1)].into(), ..QueueTotals::default() };
+            let mut queues = QueueListing::default();
+            queues.totals.states.insert(state, 1);
             for groups in [&groups, &Totals::default()] {
                 assert_eq!(of_backlogs(groups, &queues, 0).map(|banner| banner.tone), Some(tone));
             }
@@ -320,7 +325,7 @@ mod tests {
         assert!(!text(None).contains("none lost") && text(None).contains("upgrade is complete"));
         let totals = Totals { groups: [(BacklogState::Ok, 1)].into(), ..Totals::default() };
         assert_eq!(
-            of_backlogs(&totals, &QueueTotals::default(), 0).map(|banner| banner.tone),
+            of_backlogs(&totals, &QueueListing::default(), 0).map(|banner| banner.tone),
             Some(Tone::Plain)
         );
     }

@@ -32,6 +32,12 @@ impl Arrivals {
         self.marks.front().map(|mark| mark.at)
     }
 
+    /// When the last job had arrived.
+    pub fn newest_at(&self) -> Option<u64> {
+        let arrived = self.marks.back()?.arrived;
+        self.marks.iter().find(|mark| mark.arrived == arrived).map(|mark| mark.at)
+    }
+
     /// Since the last call, `added` jobs have arrived, and `size` are left. `filled_at` is when the queue was last empty, if known.
     pub fn advance(&mut self, added: u64, size: u64, filled_at: Option<u64>, now: u64) {
         let last = self.marks.back().copied().filter(|last| filled_at.is_none_or(|at| at <= last.at));

@@ -3,10 +3,13 @@
 use bytes::Bytes;
 use rivermark_stream::Machine;
 use rivermark_stream::inspect::libraries::{
-    BULL_PREFIX, BULL_PROOFS, CELERY_SEPARATOR, Declaration, Library, RESQUE_PREFIX, is_internal,
+    BULL_PREFIX, BULL_PROOFS, BULLMQ_KEYS, CELERY_SEPARATOR, Declaration, Library, RESQUE_PREFIX, is_internal,
 };
 use rivermark_stream::inspect::{FOLLOWED_KEYS_MAX, FollowedKey};
 use rivermark_types::{DatabaseIndex, StreamKey, UnixMillis};
+
+/// Reading this many takes about ten milliseconds.
+const REGISTERED_NAMES_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LibraryQueue {
@@ -76,24 +79,32 @@ pub fn registered_queues(machine: &Machine, now: UnixMillis) -> (Vec<LibraryQueu
     let mut queues = Vec::new();
     let mut has_more = false;
     for declaration in [Declaration::Bindings, Declaration::Registry] {
-        let mut members_left = FOLLOWED_KEYS_MAX;
-        for (key, kind) in machine.declaring_keys(declaration) {
-            let Some((_, prefix)) = Declaration::of(kind, key.name()) else { continue };
-            let Some(set) = machine.key_view(&key, now) else { continue };
-            for member in set.members_from(0).take(members_left) {
-                queues.extend(match declaration {
-                    Declaration::Bindings => LibraryQueue::of_binding(key.database(), prefix, &member.value),
-                    _ => Some(LibraryQueue::of_registry(key.database(), prefix, &member.value)),
-                });
-            }
-            let Some(left) = members_left.checked_sub(set.length() as usize) else {
-                has_more = true;
-                break;
-            };
-            members_left = left;
-        }
+        let mut members = machine.declaring_keys(declaration).flat_map(|(key, kind)| {
+            let prefix =
+                Declaration::of(kind, key.name()).map(|(_, prefix)| prefix.to_vec()).unwrap_or_default();
+            let names = names_in(machine, &key, now);
+            names.into_iter().map(move |name| match declaration {
+                Declaration::Bindings => LibraryQueue::of_binding(key.database(), &prefix, &name),
+                _ => Some(LibraryQueue::of_registry(key.database(), &prefix, &name)),
+            })
+        });
+        queues.extend(members.by_ref().take(FOLLOWED_KEYS_MAX).flatten());
+        // Libraries never remove a name, so most of a long registry is unused.
+        let may_have_jobs = |queue: &LibraryQueue| {
+            let key = queue.main_key();
+            !machine.owns(&key) || machine.key_view(&key, now).is_some()
+        };
+        let further = members.by_ref().take(REGISTERED_NAMES_MAX - FOLLOWED_KEYS_MAX).flatten();
+        queues.extend(further.filter(may_have_jobs).take(FOLLOWED_KEYS_MAX));
+        has_more |= members.next().is_some();
     }
     (queues, has_more)
+}
+
+/// One more than are read, so that it shows if there are too many.
+fn names_in(machine: &Machine, set: &StreamKey, now: UnixMillis) -> Vec<Bytes> {
+    let Some(set) = machine.key_view(set, now) else { return Vec::new() };
+    set.members_from(0).take(REGISTERED_NAMES_MAX + 1).map(|member| member.value).collect()
 }
 
 /// The queues that their own keys reveal, and whether there are more. An idle queue has no keys, but its workers ask for them.
@@ -112,16 +123,18 @@ pub(super) fn revealed_queues(
     let all = keys.iter().map(|(key, kind)| (key, *kind)).chain(followed.iter().map(|it| (&it.key, it.kind)));
     let queue_of = |(key, kind): (&StreamKey, _)| {
         let (declaration, name) = Declaration::of(kind, key.name())?;
-        let exists = |ending| {
+        let exists = |ending: &[u8]| {
             let proof = StreamKey::new(key.database(), [name, ending].concat().into());
             machine.key_view(&proof, now).is_some()
         };
         let library = if declaration == Declaration::Laravel {
             Library::Laravel
+        } else if !name.starts_with(BULL_PREFIX) && !BULL_PROOFS.into_iter().any(exists) {
+            return None;
+        } else if exists(b":id") && !BULLMQ_KEYS.into_iter().any(exists) {
+            Library::Bull
         } else {
-            let proven =
-                BULL_PROOFS.into_iter().find(|(ending, _)| exists(ending)).map(|(_, library)| library);
-            proven.or(name.starts_with(BULL_PREFIX).then_some(Library::BullMq))?
+            Library::BullMq
         };
         Some(LibraryQueue::new(library, key.database(), b"", name))
     };

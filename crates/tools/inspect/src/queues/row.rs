@@ -179,10 +179,15 @@ impl QueueRow {
             Cause::SlowWorkers => {
                 format!("The backlog has grown for {}, to {count}.", since(self.growing_since_at))
             }
-            Cause::NoWorker => format!("{jobs} waiting, and no worker has ever asked for one."),
+            Cause::NoWorker => format!("{jobs} waiting, and no worker has asked this cluster for one."),
             Cause::NoScheduler => {
                 format!("{jobs} due, and idle workers have got none for {}.", since(self.stalled_at))
             }
+            _ if self.jobs.waiting == 0 => format!(
+                "The workers that hold its active jobs ({}) have shown no sign of life for {}.",
+                human::count(self.jobs.active.unwrap_or(0)),
+                since(self.stalled_at)
+            ),
             _ => format!("{jobs} waiting, and no worker has taken one for {}.", since(self.stalled_at)),
         })
     }
@@ -191,10 +196,10 @@ impl QueueRow {
     pub(super) fn name_state(&mut self, is_paused: bool) {
         self.state = match self.backlog_state() {
             _ if is_paused => QueueState::Paused,
+            BacklogState::Stopped if self.was_popped || self.jobs.waiting == 0 => QueueState::Stalled,
+            BacklogState::Behind => QueueState::Behind,
             _ if self.jobs.waiting == 0 => QueueState::Empty,
             _ if !self.was_popped => QueueState::NeverPopped,
-            BacklogState::Stopped => QueueState::Stalled,
-            BacklogState::Behind => QueueState::Behind,
             _ => QueueState::Ok,
         };
     }
@@ -217,8 +222,9 @@ impl QueueRow {
             _ => may(Visibility::of_contents(kind), *db, &key.0),
         };
         for hidden in keys.extract_if(.., |part| part.key != *own && !may_count(part.kind.0, &part.key)) {
-            if let Some(count) = jobs.optional(hidden.holds) {
-                *count = None;
+            match jobs.optional(hidden.holds) {
+                Some(count) => *count = None,
+                None => jobs.waiting -= hidden.jobs,
             }
         }
         may_count(

@@ -20,6 +20,9 @@ struct SavedQueue(
     Option<u64>,
     #[serde(default)] Option<KnownFields>,
     #[serde(default)] Option<Growth>,
+    /// When the last job had arrived.
+    #[serde(default)]
+    Option<u64>,
 );
 
 /// [`Known`] without the names of its fields, which would take most of the space. The first number has a bit for each flag.
@@ -62,6 +65,7 @@ pub(super) fn encode<'a>(trackers: impl Iterator<Item = (&'a StreamKey, &'a Trac
             tracker.arrivals.oldest_at(),
             Some(pack(Known { progress_at, ..tracker.known })),
             tracker.growth.filter(|growth| growth.is_sustained()),
+            tracker.arrivals.newest_at(),
         );
         let length = out.len();
         if length > 1 {
@@ -78,13 +82,13 @@ pub(super) fn encode<'a>(trackers: impl Iterator<Item = (&'a StreamKey, &'a Trac
 
 pub(super) fn decode(saved: &[u8], now: u64) -> impl Iterator<Item = (StreamKey, Tracker)> {
     let saved: Vec<SavedQueue> = serde_json::from_slice(saved).unwrap_or_default();
-    saved.into_iter().filter_map(move |SavedQueue(db, name, oldest_at, known, growth)| {
+    saved.into_iter().filter_map(move |SavedQueue(db, name, oldest_at, known, growth, newest_at)| {
         let mut tracker = Tracker::default();
         tracker.known = known.map_or(Known { was_asked: true, was_popped: true, ..Known::default() }, unpack);
         tracker.used_at = now;
         tracker.growth = growth;
         if let Some(at) = oldest_at {
-            tracker.arrivals = Arrivals::between(at, now, tracker.known.size.max(1));
+            tracker.arrivals = Arrivals::between(at, newest_at.unwrap_or(now), tracker.known.size.max(1));
         }
         Some((StreamKey::new(DatabaseIndex::new(db)?, name.0), tracker))
     })

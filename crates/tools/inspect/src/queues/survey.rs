@@ -27,12 +27,19 @@ const DUE_WITHIN_MS: u64 = 2 * 366 * 24 * 3_600_000;
 /// How many clients are blocked in a pop on each key, and the type that they expect.
 pub type BlockedPops = BTreeMap<StreamKey, (ValueType, u64)>;
 
+/// What a shard has too much of to follow it all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    pub lacks_long_lists: bool,
+    /// These may have problems that nothing reports.
+    pub lacks_queues: bool,
+}
+
 pub struct Survey {
     pub(super) queues: Vec<QueueView>,
     pub(super) is_on_standby: bool,
     pub(super) now: u64,
-    /// Whether the shard has more long lists or declared queues than this has.
-    pub is_partial: bool,
+    pub coverage: Coverage,
 }
 
 pub(super) struct QueueView {
@@ -60,6 +67,7 @@ pub(super) struct Flow {
     pub removed: u64,
     pub asked_at: Option<u64>,
     pub popped_at: Option<u64>,
+    pub added_at: Option<u64>,
     /// No waiting job is older than this.
     pub filled_at: Option<u64>,
     pub has_grown: bool,
@@ -89,7 +97,7 @@ pub fn survey<'a>(
         queues,
         is_on_standby: machine.is_on_standby(),
         now: now.get(),
-        is_partial: has_more || machine.list_totals().has_more,
+        coverage: Coverage { lacks_long_lists: machine.list_totals().has_more, lacks_queues: has_more },
     }
 }
 
@@ -178,6 +186,7 @@ impl Reader<'_> {
                 queue.add_jobs(view, JobKind::Active, view.length());
                 queue.is_leased |= view.count_up_to(seconds) < view.length();
             }
+            Contents::Workers => queue.is_leased |= self.has_busy_worker(declared, view),
             Contents::Failed => queue.add_jobs(view, JobKind::Failed, view.length()),
             Contents::PausedIfExists => queue.is_paused = true,
             Contents::PausedIfField => queue.is_paused |= view.contains(Bytes::from_static(b"paused")),
@@ -211,6 +220,16 @@ impl Reader<'_> {
         let start = declared.expand(declared.library.job_key().unwrap_or_default());
         let mut ids = active.members_from(0).take(LOCKS_CHECKED_MAX);
         ids.any(|id| self.machine.key_view(&declared.key(&[&start, &id.value, b":lock"]), self.now).is_some())
+    }
+
+    /// A worker may be busy with a job of another of its queues.
+    fn has_busy_worker(&self, declared: &LibraryQueue, workers: KeyView<'_>) -> bool {
+        workers.members_from(0).take(LOCKS_CHECKED_MAX).any(|worker| {
+            let key = declared.key(&[&worker.value]);
+            self.machine
+                .key_view(&key, self.now)
+                .is_some_and(|it| it.contains(Bytes::from_static(b"current_job")))
+        })
     }
 
     fn blocked_on(&self, key: &StreamKey) -> u64 {
@@ -280,6 +299,7 @@ impl QueueView {
         sum.removed += flow.removed;
         sum.asked_at = sum.asked_at.max(asked.map(|(at, _)| at.get()));
         sum.popped_at = sum.popped_at.max(flow.popped_at.map(UnixMillis::get));
+        sum.added_at = sum.added_at.max(flow.added_at.map(UnixMillis::get));
         sum.has_grown |= flow.has_grown;
     }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use rivermark_commands::value::ValueType;
 use rivermark_stream::inspect::LONG_LIST_ITEMS;
+use rivermark_stream::inspect::libraries::Library;
 use rivermark_types::ShardId;
 
 use super::arrivals::Arrivals;
@@ -41,8 +42,12 @@ pub(super) struct Tracker {
     samples: VecDeque<Sample>,
     totals: Sample,
     was_exempt: bool,
-    /// When `known.pace_ms` was set, and how many jobs had been taken then.
+    /// For how long jobs had waited before the last round of pops.
+    gap_ms: u64,
+    /// When that round began, and how many jobs had been taken then.
     paced: Sample,
+    /// Since when jobs have been active without any sign of a worker, and how many.
+    unattended: Option<(u64, u64)>,
 }
 
 /// What a replica forgets when it restarts, or when the queue moves to another shard.
@@ -56,7 +61,8 @@ pub(super) struct Known {
     pub popped_at: Option<u64>,
     /// When a job was last taken, or when a pause ended.
     pub progress_at: u64,
-    /// How long workers have recently left jobs waiting before they took the next. That is all that shows long jobs.
+    /// How long workers have left jobs waiting, twice in a row, before they took the next. Without leases, that is all that shows long
+    /// jobs. A single gap may have been an outage.
     pub pace_ms: u64,
     /// See [`rivermark_stream::inspect::Flow::cap`].
     pub cap: Option<u64>,
@@ -110,6 +116,16 @@ impl Tracker {
         let growth = self.growth.filter(|growth| flow.filled_at.is_none_or(|at| at <= growth.since_at));
         self.growth = (size > 0 && !is_exempt).then(|| Growth::after(growth, size, now));
         self.known.size = size;
+        self.note_active_jobs(view, now);
+    }
+
+    /// A worker that has died may have taken all jobs with it.
+    fn note_active_jobs(&mut self, view: &QueueView, now: u64) {
+        let active = view.jobs.active.filter(|active| *active > 0 && !view.is_leased && view.blocked == 0);
+        let is_unchanged = |&(since, count): &(u64, u64)| {
+            Some(count) == active && view.flow.asked_at.is_none_or(|at| at <= since)
+        };
+        self.unattended = self.unattended.filter(is_unchanged).or(active.map(|count| (now, count)));
     }
 
     fn count(&mut self, change: Sample) {
@@ -127,10 +143,16 @@ impl Tracker {
     /// The first survey, or the first after an interruption.
     fn resume(&mut self, view: &QueueView, popped_at: Option<u64>, now: u64) {
         let flow = view.flow;
-        // While workers were taking jobs, the wait is more likely to have stayed the same than to have grown.
-        let served_ms = popped_at.zip(self.known.popped_at).map_or(0, |(last, before)| last - before);
-        let oldest_at = self.arrivals.oldest_at().map(|at| at + served_ms).max(flow.filled_at);
-        self.arrivals = Arrivals::between(oldest_at.unwrap_or(now), now, view.jobs.waiting);
+        let size = view.jobs.waiting;
+        if size <= self.known.size && self.arrivals.newest_at() >= flow.added_at {
+            self.arrivals.advance(0, size, flow.filled_at, now);
+        } else {
+            // While jobs were added and taken, the wait is more likely to have stayed the same than to have grown.
+            let served_ms = popped_at.zip(self.known.popped_at).map_or(0, |(last, before)| last - before);
+            let oldest_at = self.arrivals.oldest_at().map(|at| at + served_ms).max(flow.filled_at);
+            self.arrivals = Arrivals::between(oldest_at.unwrap_or(now), now, size);
+        }
+        self.gap_ms = self.known.pace_ms;
         self.growth = self.growth.map(|growth| growth.resumed(now));
         self.totals = Sample::default();
         self.paced = Sample { at: now, ..self.totals };
@@ -152,8 +174,9 @@ impl Tracker {
         let is_outdated = size == 0
             || popped_at.saturating_sub(self.paced.at) >= STOPPED_AFTER_MS
             || self.totals.taken - self.paced.taken > JOBS_PER_ROUND_MAX;
-        if gap_ms > self.known.pace_ms || is_outdated {
-            self.known.pace_ms = gap_ms;
+        if gap_ms > self.gap_ms || is_outdated {
+            self.known.pace_ms = gap_ms.min(self.gap_ms);
+            self.gap_ms = gap_ms;
             self.paced = Sample { at: popped_at, ..self.totals };
         }
     }
@@ -192,16 +215,27 @@ impl Tracker {
     fn backlog(&self, view: &QueueView) -> Backlog {
         let oldest_at = self.arrivals.oldest_at().filter(|_| view.jobs.waiting > 0);
         let lacks_scheduler = view.blocked > 0 && view.due == view.jobs.waiting;
+        let timeout_ms = if view.library.is_some_and(Library::has_leases) {
+            STOPPED_AFTER_MS
+        } else if oldest_at.is_some() {
+            (2 * self.known.pace_ms).clamp(STOPPED_AFTER_MS, STOPPED_AFTER_MS_MAX)
+        } else {
+            // No job waits, and the active ones may just be long.
+            STOPPED_AFTER_MS_MAX
+        };
         Backlog {
-            available_at: oldest_at,
+            available_at: oldest_at.or(self.unattended.map(|(since, _)| since)),
             oldest_at,
             growth: self.growth,
             is_paused: self.was_exempt,
             takers: Takers {
-                kind: TakerKind::Workers { has_asked: self.known.was_asked, lacks_scheduler },
+                kind: TakerKind::Workers {
+                    has_asked: self.known.was_asked || view.jobs.active > Some(0),
+                    lacks_scheduler,
+                },
                 progress_at: self.known.progress_at,
                 activity: if view.is_leased { Activity::Leasing } else { Activity::None },
-                timeout_ms: (2 * self.known.pace_ms).clamp(STOPPED_AFTER_MS, STOPPED_AFTER_MS_MAX),
+                timeout_ms,
             },
             faults: Vec::new(),
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rivermark_commands::value::ValueType;
 use rivermark_stream::inspect::FOLLOWED_KEYS_MAX;
+use rivermark_types::glob::glob_matches;
 use rivermark_types::{ShardId, StreamKey};
 
 use super::row::QueueRow;
@@ -17,6 +18,8 @@ use crate::backlog::BacklogState;
 pub struct QueueTrends {
     /// Of all shards together, because a queue may move to another one.
     trackers: BTreeMap<StreamKey, Tracker>,
+    /// The patterns of `queues-exclude`.
+    excluded: Vec<String>,
     shards: usize,
     has_unsaved_state: bool,
 }
@@ -30,6 +33,10 @@ pub struct QueueActivity {
 }
 
 impl QueueTrends {
+    pub fn excluding(excluded: Vec<String>) -> Self {
+        Self { excluded, ..Self::default() }
+    }
+
     /// The keys to survey besides those that a replica follows.
     pub fn remembered(&self) -> impl Iterator<Item = (&StreamKey, ValueType)> {
         let remembered = self.trackers.iter().filter(|(_, tracker)| tracker.is_remembered());
@@ -41,7 +48,10 @@ impl QueueTrends {
         for tracker in self.trackers.values_mut() {
             tracker.shard.take_if(|own| *own == shard);
         }
-        let queues = std::mem::take(&mut survey.queues);
+        let mut queues = std::mem::take(&mut survey.queues);
+        let is_excluded =
+            |key: &StreamKey| self.excluded.iter().any(|it| glob_matches(it.as_bytes(), key.name()));
+        queues.retain(|view| !is_excluded(&view.main.key));
         let mut rows = Vec::with_capacity(queues.len());
         for view in queues {
             let tracker = self.trackers.entry(view.main.key.clone()).or_default();

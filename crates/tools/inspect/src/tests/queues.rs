@@ -8,8 +8,8 @@ use rivermark_types::limits::CACHE_VALUE_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, ShardId, StreamKey, UnixMillis, versions};
 
 use crate::queues::{
-    BlockedPops, QueueListing, QueueRow, QueueState, QueueTrends, QueuesRequest, Role, registered_queues,
-    survey,
+    BlockedPops, Coverage, QueueListing, QueueRow, QueueState, QueueTrends, QueuesRequest, Role,
+    registered_queues, survey,
 };
 use crate::tests::{MINUTE, Replica};
 use crate::{BacklogState, Cause};
@@ -63,7 +63,7 @@ impl Node {
     }
 
     fn rows(&mut self) -> Vec<QueueRow> {
-        QueuesRequest::folded(usize::MAX).select(self.all_rows(), false, &|_, _, _| true).rows
+        QueuesRequest::folded(usize::MAX).select(self.all_rows(), Coverage::default(), &|_, _, _| true).rows
     }
 
     fn row(&mut self) -> QueueRow {
@@ -169,7 +169,9 @@ fn bursts_and_batches_that_are_worked_off_are_no_problem() {
 #[test]
 fn workers_with_long_jobs_get_twice_their_usual_time_until_they_are_fast_again() {
     let mut node = Node::with(&(push("jobs", 200) + "LPOP jobs"));
-    node.after(4 * MINUTE);
+    node.after(4 * MINUTE).run("LPOP jobs");
+    assert_eq!(node.after(MINUTE).row().state, QueueState::Stalled, "one gap may have been an outage");
+    node.after(3 * MINUTE);
     for _ in 0..3 {
         node.run("LPOP jobs").after(10_000).run("LPOP jobs");
         assert_eq!(node.after(4 * MINUTE).row().state, QueueState::Ok);
@@ -220,6 +222,34 @@ fn a_stall_survives_a_restart() {
     assert!(restarted.row().wait_ms > Some(30 * MINUTE));
     assert_eq!(restarted.after(1).run("LREM jobs 1 job").states(), ["jobs 2 ok"]);
     assert_eq!(restarted.after(MINUTE).states(), ["jobs 2 stalled!"]);
+}
+
+#[test]
+fn the_wait_of_a_batch_goes_on_growing_after_a_restart() {
+    let mut node = Node::with(&(push("jobs", 100) + "LPOP jobs"));
+    node.after(5 * MINUTE).all_rows();
+    let saved = node.trends.save();
+    node.trends = QueueTrends::default();
+    node.after(5 * MINUTE).run("LPOP jobs 50");
+    node.trends = QueueTrends::default();
+    node.trends.restore(&saved, node.replica.now);
+    assert_eq!(node.row().wait_ms, Some(10 * MINUTE));
+}
+
+#[test]
+fn a_list_that_is_served_by_lrem_can_be_behind() {
+    let mut node = Node::with("LPOP jobs");
+    for _ in 0..10 {
+        node.after(10_000).run(&(push("jobs", 5) + "LREM jobs 1 job"));
+    }
+    assert_eq!(node.states(), ["jobs 40 behind!"]);
+}
+
+#[test]
+fn excluded_keys_are_no_queues() {
+    let mut node = Node::with("RPUSH coupons:1 a b; LPOP coupons:1; RPUSH jobs a b; LPOP jobs");
+    node.trends = QueueTrends::excluding(vec!["coupons:*".to_owned()]);
+    assert_eq!(node.after(MINUTE).states(), ["jobs 1 stalled!"]);
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! The queues of job libraries, with the keys that each of them writes.
 
 use rivermark_commands::value::ValueType;
+use rivermark_types::UnixMillis;
 
 use super::{Node, push};
-use crate::queues::{JobKind, QueueState, QueuesRequest, Role};
+use crate::queues::{Coverage, JobKind, QueueState, QueuesRequest, Role, registered_queues};
 use crate::tests::MINUTE;
 use crate::{Cause, Visibility};
 
@@ -73,7 +74,7 @@ fn the_keys_of_a_queue_are_one_row() {
 #[test]
 fn similar_names_are_not_taken_for_a_library() {
     let mut node = Node::with(
-        "RPUSH user:1:wait a; ZADD user:1:failed 1 a; SADD user:1:queues a; SADD myqueues b; RPUSH myqueue:b a",
+        "RPUSH user:1:wait a; ZADD user:1:failed 1 a; ZADD tickets:prioritized 1 a; SADD user:1:queues a; SADD myqueues b; RPUSH myqueue:b a",
     );
     assert_eq!(node.after(2 * MINUTE).rows(), []);
 }
@@ -122,6 +123,53 @@ fn a_worker_with_a_lease_may_take_as_long_as_it_likes() {
         assert_eq!((row.state, row.stalled_at), (QueueState::Ok, None));
         assert_eq!(node.after(MINUTE).row().state, QueueState::Stalled);
     }
+}
+
+#[test]
+fn a_worker_that_dies_again_after_an_outage_is_noticed_in_a_minute() {
+    let mut node =
+        Node::with(&format!("SADD rq:queues rq:queue:q; {} LPOP rq:queue:q", push("rq:queue:q", 9)));
+    for _ in 0..3 {
+        node.after(10 * MINUTE).run("LPOP rq:queue:q");
+    }
+    assert_eq!(node.after(MINUTE).states(), ["rq:queue:q 5 stalled!"]);
+}
+
+#[test]
+fn a_worker_that_dies_with_all_jobs_is_noticed() {
+    let mut bull = Node::with(
+        "LPUSH bull:q:wait 1; RPOPLPUSH bull:q:wait bull:q:active; SET bull:q:1:lock token EX 600",
+    );
+    assert_eq!(bull.after(10 * MINUTE + 50_000).states(), ["bull:q:wait 0 empty"]);
+    assert_eq!(bull.after(10_000).states(), ["bull:q:wait 0 stalled!"]);
+
+    let mut celery = Node::with(&format!(r#"{CELERY} RPOP mail; HSET unacked 1 [{{}},"","mail"]"#));
+    assert_eq!(celery.after(14 * MINUTE).states(), ["mail 0 empty"]);
+    assert_eq!(celery.after(MINUTE).states(), ["mail 0 stalled!"]);
+    assert_eq!(celery.after(1).run("RPOP mail").states(), ["mail 0 empty"]);
+}
+
+#[test]
+fn a_worker_of_rq_that_is_busy_with_another_queue_is_alive() {
+    let mut node = Node::with(
+        "SADD rq:queues rq:queue:q; LPOP rq:queue:q; RPUSH rq:queue:q a; SADD rq:workers:q rq:worker:1;
+         HSET rq:worker:1 current_job other; EXPIRE rq:worker:1 600",
+    );
+    assert_eq!(node.after(9 * MINUTE).row().causes, []);
+    assert_eq!(node.after(MINUTE).row().causes[0].cause, Cause::WorkersStopped);
+}
+
+#[test]
+fn queues_with_jobs_are_found_among_many_unused_names() {
+    let register = |names: std::ops::Range<u32>| {
+        format!("SADD rq:queues{}", String::from_iter(names.map(|name| format!(" rq:queue:{name}"))))
+    };
+    let mut node = Node::with(&register(0..10_000));
+    node.run(&String::from_iter((0..10).map(|name| push(&format!("rq:queue:{name}999"), 1))));
+    let has_more =
+        |node: &Node| registered_queues(&node.replica.machine, UnixMillis::new(node.replica.now)).1;
+    assert_eq!((node.rows().len(), has_more(&node)), (9, false));
+    assert!(has_more(node.run(&register(10_000..10_001))));
 }
 
 #[test]
@@ -178,11 +226,14 @@ fn shared_keys_that_are_too_large_to_read_leave_counts_unknown() {
 
 #[test]
 fn a_user_sees_only_the_counts_of_its_own_keys() {
-    let mut node = Node::with("SADD rq:queues rq:queue:q; RPUSH rq:queue:q a; ZADD rq:failed:q 1 b");
+    let mut node = Node::with(
+        "SADD rq:queues rq:queue:q; RPUSH rq:queue:q a; ZADD rq:failed:q 1 b; ZADD rq:scheduled:q 1 c",
+    );
     let may = |_: Visibility, _, key: &[u8]| key.starts_with(b"rq:queue:");
-    let listing = QueuesRequest::default().select(node.all_rows(), false, &may);
+    let listing = QueuesRequest::default().select(node.all_rows(), Coverage::default(), &may);
     assert_eq!(
         (listing.rows[0].jobs.failed, listing.rows[0].keys.len(), listing.totals.failed_jobs),
         (None, 1, 0)
     );
+    assert_eq!(listing.rows[0].jobs.waiting, 1);
 }
