@@ -5,8 +5,6 @@
 //!
 //! Invariant: `by_name` and `by_id` hold the same consumers; every number is below `next`.
 
-use std::collections::BTreeMap;
-
 use rivermark_types::{ConsumerName, EntryId, UnixMillis};
 
 use crate::chunk_map::ChunkMap;
@@ -29,8 +27,8 @@ pub(crate) struct Consumer {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Consumers {
-    by_name: BTreeMap<ConsumerName, ConsumerId>,
-    by_id: BTreeMap<ConsumerId, Consumer>,
+    by_name: ChunkMap<ConsumerName, ConsumerId>,
+    by_id: ChunkMap<ConsumerId, Consumer>,
     next: u64,
     bytes: usize,
 }
@@ -102,7 +100,7 @@ impl Consumers {
 
     /// In name order.
     pub fn iter(&self) -> impl Iterator<Item = (ConsumerId, &Consumer)> {
-        self.by_name.values().map(|id| (*id, self.get(*id)))
+        self.by_name.iter().map(|(_, id)| (*id, self.get(*id)))
     }
 
     pub fn contains(&self, id: ConsumerId) -> bool {
@@ -116,9 +114,9 @@ impl Consumers {
 
     pub fn is_valid(&self) -> bool {
         let named = self.by_name.iter().all(|(name, id)| self.by_id.get(id).is_some_and(|c| c.name == *name));
-        let numbered = self.by_id.keys().all(|id| id.0 < self.next);
-        let lists = self.by_id.values().all(|consumer| consumer.pending.is_valid());
-        let counted = self.by_name.keys().map(bytes_of).sum::<usize>() == self.bytes;
+        let numbered = self.by_id.iter().all(|(id, _)| id.0 < self.next);
+        let lists = self.by_id.iter().all(|(_, consumer)| consumer.pending.is_valid());
+        let counted = self.by_name.iter().map(|(name, _)| bytes_of(name)).sum::<usize>() == self.bytes;
         counted && named && numbered && lists && self.by_name.len() == self.by_id.len()
     }
 }

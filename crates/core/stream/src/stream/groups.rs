@@ -1,18 +1,18 @@
 //! The groups of a stream. Every change goes through here, so their size and timers are known without visiting them.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-use std::ops::{Deref, DerefMut};
+use std::ops::{Deref, DerefMut, Index};
 use std::sync::Arc;
 
 use rivermark_types::{GroupName, UnixMillis};
 
+use crate::chunk_map::ChunkMap;
 use crate::stream::group::Group;
 use crate::timers::{Timer, TimerIndex, Timers};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
-    by_name: BTreeMap<GroupName, Arc<Group>>,
+    /// Most streams have one group, for which a `BTreeMap` would reserve room for eleven.
+    by_name: ChunkMap<GroupName, Arc<Group>>,
     totals: Totals,
 }
 
@@ -78,15 +78,46 @@ impl Totals {
     }
 }
 
-impl Deref for Groups {
-    type Target = BTreeMap<GroupName, Arc<Group>>;
+impl Index<&GroupName> for Groups {
+    type Output = Arc<Group>;
 
-    fn deref(&self) -> &Self::Target {
-        &self.by_name
+    fn index(&self, name: &GroupName) -> &Arc<Group> {
+        self.get(name).expect("the group exists")
     }
 }
 
 impl Groups {
+    pub fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.by_name.is_empty()
+    }
+
+    pub fn get(&self, name: &GroupName) -> Option<&Arc<Group>> {
+        self.by_name.get(name)
+    }
+
+    pub fn contains_key(&self, name: &GroupName) -> bool {
+        self.by_name.contains_key(name)
+    }
+
+    /// In name order.
+    pub fn iter(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (&GroupName, &Arc<Group>)> + ExactSizeIterator + Clone {
+        self.by_name.iter().map(|(name, group)| (name, group))
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &GroupName> {
+        self.iter().map(|(name, _)| name)
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &Arc<Group>> {
+        self.iter().map(|(_, group)| group)
+    }
+
     pub fn memory_bytes(&self) -> usize {
         self.totals.bytes
     }
@@ -108,7 +139,7 @@ impl Groups {
 
     pub fn recheck_ahead(&mut self) {
         if let Some(extras) = &mut self.totals.extras {
-            Arc::make_mut(extras).may_be_ahead = self.by_name.values().any(|group| group.lacks_position());
+            Arc::make_mut(extras).may_be_ahead = self.by_name.iter().any(|(_, group)| group.lacks_position());
         }
     }
 
@@ -130,8 +161,11 @@ impl Groups {
 
     /// False if the name is taken.
     pub fn insert(&mut self, name: GroupName, group: Group) -> bool {
-        let Entry::Vacant(vacant) = self.by_name.entry(name) else { return false };
-        self.totals.add(vacant.insert(Arc::new(group)));
+        if self.contains_key(&name) {
+            return false;
+        }
+        self.totals.add(&group);
+        self.by_name.insert(name, Arc::new(group));
         true
     }
 
@@ -142,7 +176,7 @@ impl Groups {
     }
 
     pub fn pop_last(&mut self) -> Option<(GroupName, Arc<Group>)> {
-        let (name, group) = self.by_name.pop_last()?;
+        let (name, group) = self.by_name.remove_at(self.len().checked_sub(1)?);
         self.totals.remove(&group);
         Some((name, group))
     }
@@ -153,9 +187,10 @@ impl Groups {
 
     /// Changes the groups that match the predicate. The others stay shared with snapshots.
     pub fn change_where(&mut self, predicate: impl Fn(&Group) -> bool, mut change: impl FnMut(&mut Group)) {
-        for group in self.by_name.values_mut().filter(|group| predicate(group)) {
-            change(&mut GroupMut::new(group, &mut self.totals));
-        }
+        self.by_name.change_where(
+            |group| predicate(group),
+            |group| change(&mut GroupMut::new(group, &mut self.totals)),
+        );
     }
 }
 
