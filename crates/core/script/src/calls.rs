@@ -84,7 +84,7 @@ impl Host for Calls<'_, '_, '_> {
         count.calls += 1;
         count.failed += u64::from(has_failed);
         count.micros += micros;
-        if spec.is_audited() || self.call.caller.traced_micros.is_some_and(|least| micros >= least) {
+        if spec.is_audited(request) || self.call.caller.traced_micros.is_some_and(|least| micros >= least) {
             self.trace(spec, request, Some(micros), has_failed);
         }
         Ok(())
@@ -321,7 +321,7 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
     /// Adds a call to the report. A script cannot hide a write from the audit log by filling that. Its writes have a limit of their own.
     fn trace(&mut self, spec: &CommandSpec, request: &Request, micros: Option<u64>, has_failed: bool) {
         if self.reserve_trace(ITEM_BYTES + request.len() + request.bytes_held())
-            || spec.is_audited() && !has_failed
+            || spec.is_audited(request) && !has_failed
         {
             let words = (0..request.len()).filter_map(|index| request.bytes(index)).collect();
             self.report.calls.push(TracedCall { database: self.database, words, micros, has_failed });

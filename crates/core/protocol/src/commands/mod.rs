@@ -20,4 +20,4 @@ pub use self::flags::{AclCategories, CommandFlags};
 pub use self::parsed::Parsed;
 use self::resolve::container;
 pub use self::resolve::{parse, resolve};
-pub use self::spec::{CommandGroup, CommandSpec, KeySpec};
+pub use self::spec::{Audit, CommandGroup, CommandSpec, KeySpec};

@@ -85,6 +85,15 @@ pub enum KeySpec {
     },
 }
 
+/// Which requests of a command enter the audit log when a Redis client sends them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audit {
+    Never,
+    Always,
+    /// Those whose first argument is this word.
+    With(&'static str),
+}
+
 /// The indexes of a request's keys, in order.
 pub type KeyIndexes = Chain<std::option::IntoIter<usize>, StepBy<Range<usize>>>;
 
@@ -112,6 +121,7 @@ pub struct CommandSpec {
     /// that asked several nodes about them would count everything several times.
     pub tips: &'static [&'static str],
     pub subcommands: &'static [CommandSpec],
+    pub audit: Audit,
     parse: Parse,
 }
 
@@ -131,11 +141,12 @@ impl CommandSpec {
             complexity: "O(1)",
             tips: &[],
             subcommands: &[],
+            audit: Audit::Never,
             parse,
         }
     }
 
-    /// Sets the flags and the categories that follow from them.
+    /// Sets the flags and what follows from them: the categories, and that an administrative command is audited.
     pub(super) const fn flags(mut self, flags: CommandFlags) -> Self {
         const IMPLIED: [(CommandFlags, AclCategories); 4] = [
             (CommandFlags::WRITE, AclCategories::WRITE),
@@ -144,6 +155,7 @@ impl CommandSpec {
             (CommandFlags::BLOCKING, AclCategories::BLOCKING),
         ];
         self.flags = flags;
+        self.audit = if flags.contains(CommandFlags::ADMIN) { Audit::Always } else { Audit::Never };
         self.categories =
             if flags.contains(CommandFlags::FAST) { AclCategories::FAST } else { AclCategories::SLOW };
         let mut index = 0;
@@ -159,6 +171,12 @@ impl CommandSpec {
     /// Adds categories. Must be called after [`Self::flags`].
     pub(super) const fn also(mut self, categories: AclCategories) -> Self {
         self.categories = self.categories.with(categories);
+        self
+    }
+
+    /// Overrides the rule that exactly the administrative commands are audited. Must be called after [`Self::flags`].
+    pub(super) const fn audit(mut self, audit: Audit) -> Self {
+        self.audit = audit;
         self
     }
 
@@ -212,30 +230,15 @@ impl CommandSpec {
         self.flags.contains(CommandFlags::WRITE)
     }
 
-    /// Whether it enters the audit log when a Redis client sends it. The console's are all logged.
-    pub fn is_audited(&self) -> bool {
-        matches!(
-            self.name,
-            "acl|setuser"
-                | "acl|deluser"
-                | "config|set"
-                | "config|rewrite"
-                | "xcfgset"
-                | "xgroup|setpolicy"
-                | "xdefault|set"
-                | "xdefault|del"
-                | "xstandby|follow"
-                | "xstandby|promote"
-                | "flushall"
-                | "flushdb"
-                | "xdeldamaged"
-                | "shutdown"
-                | "script|flush"
-                | "function|load"
-                | "function|restore"
-                | "function|delete"
-                | "function|flush"
-        )
+    /// Whether a request of this command enters the audit log. The console's changes are all logged.
+    pub fn is_audited(&self, request: &Request) -> bool {
+        match self.audit {
+            Audit::Never => false,
+            Audit::Always => true,
+            Audit::With(word) => request
+                .get(self.name_words())
+                .is_some_and(|first| first.eq_ignore_ascii_case(word.as_bytes())),
+        }
     }
 
     /// The last word of the name, such as `create` for `xgroup|create`.

@@ -25,7 +25,7 @@ mod xsetid;
 mod xstandby;
 mod xtrim;
 
-use super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
+use super::spec::{AclCategories, Audit, CommandFlags, CommandGroup, CommandSpec, Parse};
 
 const WRITE: CommandFlags = CommandFlags::WRITE;
 const READONLY: CommandFlags = CommandFlags::READONLY;
@@ -73,11 +73,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             "O(1) if COUNT is constant",
             "Claims those pending entries of a group that have been idle for long enough.",
         ),
-    row("xcfgset", -2, WRITE.with(FAST), xcfgset::parse).keys(1, 1, &["RW", "update"]).doc(
-        "8.6.0",
-        "O(1)",
-        "Sets the retention of a stream, its delay field, and how it remembers idempotent ids.",
-    ),
+    row("xcfgset", -2, WRITE.with(FAST), xcfgset::parse)
+        .keys(1, 1, &["RW", "update"])
+        .audit(Audit::Always)
+        .doc(
+            "8.6.0",
+            "O(1)",
+            "Sets the retention of a stream, its delay field, and how it remembers idempotent ids.",
+        ),
     row("xclaim", -6, WRITE.with(FAST), xclaim::parse)
         .keys(1, 1, &["RW", "update"])
         .tips(NONDETERMINISTIC)
@@ -94,7 +97,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "O(log N) for each id, where N is the length of the stream",
         "Deletes entries and returns how many of them existed.",
     ),
-    row("xdeldamaged", 4, WRITE, xdeldamaged::parse).keys(1, 1, &["RW", "delete"]).doc(
+    row("xdeldamaged", 4, WRITE, xdeldamaged::parse).keys(1, 1, &["RW", "delete"]).audit(Audit::Always).doc(
         OWN_0_4,
         "O(N) for N damaged blocks and their pending entries",
         "Deletes the entries in a range that are damaged on every replica, and returns what is lost.",
@@ -180,7 +183,7 @@ const XDEFAULT: &[CommandSpec] = &[
         "Removes a default policy.",
     ),
     row("xdefault|help", 2, HELP, xdefault::help).doc(OWN, "O(1)", "Lists the subcommands."),
-    row("xdefault|list", 2, ADMIN, xdefault::list).doc(
+    row("xdefault|list", 2, ADMIN, xdefault::list).audit(Audit::Never).doc(
         OWN,
         "O(N) for N default policies",
         "Lists the default policies.",
@@ -220,11 +223,10 @@ const XGROUP: &[CommandSpec] = &[
         "O(1)",
         "Sets the id after which a group continues to read.",
     ),
-    row("xgroup|setpolicy", -6, WRITE, xgroup::set_policy).keys(2, 2, &["RW", "update"]).doc(
-        OWN,
-        "O(1)",
-        "Sets how a group redelivers, retries and gives up.",
-    ),
+    row("xgroup|setpolicy", -6, WRITE, xgroup::set_policy)
+        .keys(2, 2, &["RW", "update"])
+        .audit(Audit::Always)
+        .doc(OWN, "O(1)", "Sets how a group redelivers, retries and gives up."),
 ];
 
 const fn import_row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
@@ -268,7 +270,7 @@ const fn standby_row(name: &'static str, arity: i32, flags: CommandFlags, parse:
 }
 
 const XSTANDBY: &[CommandSpec] = &[
-    standby_row("xstandby|archived", 3, ADMIN, xstandby::archived).doc(
+    standby_row("xstandby|archived", 3, ADMIN, xstandby::archived).audit(Audit::Never).doc(
         OWN_0_7,
         "O(1)",
         "Tells a standby whether its source has an archive.",
@@ -278,7 +280,7 @@ const XSTANDBY: &[CommandSpec] = &[
         "O(N) for N shards and changes",
         "Lists the keys that have changed since an earlier reply.",
     ),
-    standby_row("xstandby|commit", 3, ADMIN, xstandby::commit).doc(
+    standby_row("xstandby|commit", 3, ADMIN, xstandby::commit).audit(Audit::Never).doc(
         OWN_0_6,
         "O(N) for N staged keys",
         "Makes a staged point the copy of a standby.",
@@ -313,17 +315,16 @@ const XSTANDBY: &[CommandSpec] = &[
         "O(N) for N changes or keys",
         "Returns the changes up to a point, or the fingerprints of keys.",
     ),
-    standby_row("xstandby|rename", 5, ADMIN, xstandby::rename).keys(2, 3, &["RW", "access", "update"]).doc(
-        OWN_0_5,
-        "O(1); between shards, O(N) for N entries",
-        "Renames a key for a standby's follower.",
-    ),
-    standby_row("xstandby|report", -6, ADMIN, xstandby::report).doc(
+    standby_row("xstandby|rename", 5, ADMIN, xstandby::rename)
+        .keys(2, 3, &["RW", "access", "update"])
+        .audit(Audit::Never)
+        .doc(OWN_0_5, "O(1); between shards, O(N) for N entries", "Renames a key for a standby's follower."),
+    standby_row("xstandby|report", -6, ADMIN, xstandby::report).audit(Audit::Never).doc(
         OWN_0_5,
         "O(1)",
         "Records the progress of a standby's follower.",
     ),
-    standby_row("xstandby|stage", 3, ADMIN, xstandby::stage).doc(
+    standby_row("xstandby|stage", 3, ADMIN, xstandby::stage).audit(Audit::Never).doc(
         OWN_0_6,
         "O(N) for N changes",
         "Applies changes that stay hidden until their point is committed.",

@@ -1,4 +1,4 @@
-//! The second half of `docs/commands.md` is generated from the command table and `syntax.txt`: run
+//! The second half of `docs/commands.md` and the list of audited commands are generated from the command table and `syntax.txt`: run
 //! `UPDATE_DOCS=1 cargo test -p rivermark-protocol`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use rivermark_commands::value::ValueType;
 
-use crate::commands::{CommandGroup, table};
+use crate::commands::{Audit, CommandFlags, CommandGroup, table};
 
 use crate::tests::syntax::{self, Syntax, commands, typed_name};
 
@@ -139,6 +139,42 @@ fn the_page_of_commands_is_up_to_date() {
         std::fs::write(&path, &expected).expect("docs are writable");
     } else {
         assert!(page == expected, "docs/commands.md is stale: run `{UPDATE}`");
+    }
+}
+
+/// The rows of the manual's table for the commands that are audited, and for the administrative ones that are not.
+fn audited_commands() -> String {
+    let mut logged = BTreeSet::new();
+    let mut silent = BTreeSet::new();
+    for spec in commands() {
+        let name = typed_name(spec.name);
+        match spec.audit {
+            Audit::Always => _ = logged.insert(name),
+            Audit::With(word) => _ = logged.insert(format!("{name} {word}")),
+            Audit::Never if spec.flags.contains(CommandFlags::ADMIN) => _ = silent.insert(name),
+            Audit::Never => {}
+        }
+    }
+    let [logged, silent] = [logged, silent].map(|names| Vec::from_iter(names).join(", "));
+    format!(
+        "\n- **Logged:** {logged}.\n- **Not logged,** because they only report, concern their own connection, or carry a standby's data: \
+         {silent}.\n\n"
+    )
+}
+
+#[test]
+fn the_list_of_audited_commands_is_up_to_date() {
+    let path = format!("{}/../../../docs/security.md", env!("CARGO_MANIFEST_DIR"));
+    let begin = format!("<!-- This list is generated from the command table by `{UPDATE}`. -->\n");
+    let end = "<!-- End of the generated list. -->\n";
+    let page = std::fs::read_to_string(&path).expect("the page");
+    let (before, rest) = page.split_once(&begin).expect("a marker before the list");
+    let (_, after) = rest.split_once(end).expect("a marker after the list");
+    let expected = [before, &begin, &audited_commands(), end, after].concat();
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(&path, &expected).expect("docs are writable");
+    } else {
+        assert!(page == expected, "docs/security.md is stale: run `{UPDATE}`");
     }
 }
 

@@ -60,7 +60,7 @@ pub fn dispatch(
     // A command that is queued is logged with its EXEC. Clients without a login must not be able to fill the log.
     let mut audit = None;
     if let Some(spec) = spec
-        && spec.is_audited()
+        && spec.is_audited(&request)
         && state.may_run_commands()
         && (admitted.is_err() || !transaction::queues(state, spec))
     {

@@ -105,7 +105,7 @@ pub fn prepare(
     let mut audits = Vec::new();
     let mut unsubscribes = Vec::new();
     for (spec, request) in queue.commands {
-        if spec.is_audited() {
+        if spec.is_audited(&request) {
             audits.push((
                 replies.len(),
                 audit::of_command(&state.account, client.peer(), state.database, spec, &request),

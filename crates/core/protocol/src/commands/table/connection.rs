@@ -1,7 +1,7 @@
 //! Commands for connections, including transactions.
 
 use super::super::connection;
-use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
+use super::super::spec::{AclCategories, Audit, CommandFlags, CommandGroup, CommandSpec, Parse};
 use crate::commands::connection::{client, client_kill, hello, transaction};
 
 const FAST: CommandFlags = CommandFlags::FAST;
@@ -112,12 +112,12 @@ const CLIENT: &[CommandSpec] = &[
         "O(N) for N connections",
         "Closes connections.",
     ),
-    row("client|list", -2, ADMIN_ONLY, client::list).tips(NONDETERMINISTIC).doc(
+    row("client|list", -2, ADMIN_ONLY, client::list).tips(NONDETERMINISTIC).audit(Audit::Never).doc(
         "2.4.0",
         "O(N) for N connections",
         "Describes connections.",
     ),
-    row("client|no-evict", 3, ADMIN_ONLY, client::no_evict).doc(
+    row("client|no-evict", 3, ADMIN_ONLY, client::no_evict).audit(Audit::Never).doc(
         "7.0.0",
         "O(1)",
         "Protects the connection from being closed when memory is short.",

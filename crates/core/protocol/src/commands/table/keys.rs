@@ -1,7 +1,7 @@
 //! Commands for keys of any type.
 
 use super::super::keys;
-use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
+use super::super::spec::{AclCategories, Audit, CommandFlags, CommandGroup, CommandSpec, Parse};
 use crate::commands::admin::memory;
 use crate::commands::keys::{expire, rename, scan, ttl};
 
@@ -71,16 +71,15 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "Returns the Unix time in seconds at which a key expires.",
     ),
-    server("flushall", -1, WRITE, keys::flush_all).also(AclCategories::DANGEROUS).doc(
+    server("flushall", -1, WRITE, keys::flush_all).also(AclCategories::DANGEROUS).audit(Audit::Always).doc(
         "1.0.0",
         "O(N) for N keys",
         "Deletes all keys of all databases.",
     ),
-    server("flushdb", -1, WRITE, keys::flush_database).also(AclCategories::DANGEROUS).doc(
-        "1.0.0",
-        "O(N) for N keys",
-        "Deletes all keys of the database.",
-    ),
+    server("flushdb", -1, WRITE, keys::flush_database)
+        .also(AclCategories::DANGEROUS)
+        .audit(Audit::Always)
+        .doc("1.0.0", "O(N) for N keys", "Deletes all keys of the database."),
     row("keys", 2, READONLY, keys::matching)
         .also(AclCategories::DANGEROUS)
         .tips(&["nondeterministic_output_order"])

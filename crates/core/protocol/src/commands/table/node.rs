@@ -1,7 +1,7 @@
 //! Commands for the node and the cluster.
 
 use super::super::connection;
-use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
+use super::super::spec::{AclCategories, Audit, CommandFlags, CommandGroup, CommandSpec, Parse};
 use crate::commands::admin::{cluster, command, config, debug, latency, module, node, save, shutdown};
 
 const FAILOVER_FLAGS: CommandFlags =
@@ -172,6 +172,7 @@ const CLUSTER: &[CommandSpec] = &[
     cluster_row("cluster|replicas", 3, cluster::replicas)
         .flags(STALE.with(CommandFlags::ADMIN))
         .tips(NONDETERMINISTIC)
+        .audit(Audit::Never)
         .doc("5.0.0", "O(N) for N nodes", "Describes the nodes that follow a node."),
     cluster_row("cluster|shards", 2, cluster::shards).tips(NONDETERMINISTIC).doc(
         "7.0.0",
@@ -181,6 +182,7 @@ const CLUSTER: &[CommandSpec] = &[
     cluster_row("cluster|slaves", 3, cluster::replicas)
         .flags(STALE.with(CommandFlags::ADMIN))
         .tips(NONDETERMINISTIC)
+        .audit(Audit::Never)
         .doc("3.0.0", "O(N) for N nodes", "Does the same as CLUSTER REPLICAS, which is its new name."),
     cluster_row("cluster|slots", 2, cluster::slots).tips(NONDETERMINISTIC).doc(
         "3.0.0",
@@ -220,7 +222,7 @@ const COMMAND: &[CommandSpec] = &[
 ];
 
 const CONFIG: &[CommandSpec] = &[
-    row("config|get", -3, ADMIN_NO_SCRIPT, config::get).doc(
+    row("config|get", -3, ADMIN_NO_SCRIPT, config::get).audit(Audit::Never).doc(
         "2.0.0",
         "O(N) for N parameters",
         "Returns the parameters that match, with their values.",
@@ -243,54 +245,54 @@ const CONFIG: &[CommandSpec] = &[
     ),
 ];
 
-const LATENCY: &[CommandSpec] = &[
-    row("latency|doctor", 2, ADMIN_NO_SCRIPT, latency::doctor).tips(LATENCY_TIPS).doc(
-        "2.8.13",
-        "O(1)",
-        "Returns a report about slow events.",
-    ),
-    row("latency|graph", 3, ADMIN_NO_SCRIPT, latency::graph).tips(LATENCY_TIPS).doc(
-        "2.8.13",
-        "O(1)",
-        "Returns a graph of an event's latencies.",
-    ),
-    row("latency|help", 2, ANYTIME, latency::help).doc("2.8.13", "O(1)", "Lists the subcommands."),
-    row("latency|histogram", -2, ADMIN_NO_SCRIPT, latency::histogram).tips(LATENCY_TIPS).doc(
-        "7.0.0",
-        "O(N) for N commands",
-        "Returns the distribution of how long commands take.",
-    ),
-    row("latency|history", 3, ADMIN_NO_SCRIPT, latency::history).tips(LATENCY_TIPS).doc(
-        "2.8.13",
-        "O(1)",
-        "Returns the time and latency of each sample of an event.",
-    ),
-    row("latency|latest", 2, ADMIN_NO_SCRIPT, latency::latest).tips(LATENCY_TIPS).doc(
-        "2.8.13",
-        "O(1)",
-        "Returns the latest sample of each event.",
-    ),
-    row("latency|reset", -2, ADMIN_NO_SCRIPT, latency::reset).tips(ALL_NODES).doc(
-        "2.8.13",
-        "O(1)",
-        "Deletes the samples of events.",
-    ),
-];
+const LATENCY: &[CommandSpec] =
+    &[
+        row("latency|doctor", 2, ADMIN_NO_SCRIPT, latency::doctor)
+            .tips(LATENCY_TIPS)
+            .audit(Audit::Never)
+            .doc("2.8.13", "O(1)", "Returns a report about slow events."),
+        row("latency|graph", 3, ADMIN_NO_SCRIPT, latency::graph).tips(LATENCY_TIPS).audit(Audit::Never).doc(
+            "2.8.13",
+            "O(1)",
+            "Returns a graph of an event's latencies.",
+        ),
+        row("latency|help", 2, ANYTIME, latency::help).doc("2.8.13", "O(1)", "Lists the subcommands."),
+        row("latency|histogram", -2, ADMIN_NO_SCRIPT, latency::histogram)
+            .tips(LATENCY_TIPS)
+            .audit(Audit::Never)
+            .doc("7.0.0", "O(N) for N commands", "Returns the distribution of how long commands take."),
+        row("latency|history", 3, ADMIN_NO_SCRIPT, latency::history)
+            .tips(LATENCY_TIPS)
+            .audit(Audit::Never)
+            .doc("2.8.13", "O(1)", "Returns the time and latency of each sample of an event."),
+        row("latency|latest", 2, ADMIN_NO_SCRIPT, latency::latest)
+            .tips(LATENCY_TIPS)
+            .audit(Audit::Never)
+            .doc("2.8.13", "O(1)", "Returns the latest sample of each event."),
+        row("latency|reset", -2, ADMIN_NO_SCRIPT, latency::reset).tips(ALL_NODES).doc(
+            "2.8.13",
+            "O(1)",
+            "Deletes the samples of events.",
+        ),
+    ];
 
 const MODULE: &[CommandSpec] = &[
     row("module|help", 2, ANYTIME, module::help).doc("5.0.0", "O(1)", "Lists the subcommands."),
     row("module|list", 2, CommandFlags::ADMIN.with(CommandFlags::NOSCRIPT), module::list)
         .tips(ANY_ORDER)
+        .audit(Audit::Never)
         .doc("4.0.0", "O(1)", "Returns the loaded modules, of which there are none."),
 ];
 
 const SLOWLOG: &[CommandSpec] = &[
     row("slowlog|get", -2, ADMIN_ONLY, node::slow_log_get)
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
+        .audit(Audit::Never)
         .doc("2.2.12", "O(N) for N entries returned", "Returns the latest entries of the slow log."),
     row("slowlog|help", 2, ANYTIME, node::slow_log_help).doc("6.2.0", "O(1)", "Lists the subcommands."),
     row("slowlog|len", 2, ADMIN_ONLY, node::slow_log_length)
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
+        .audit(Audit::Never)
         .doc("2.2.12", "O(1)", "Returns the number of entries in the slow log."),
     row("slowlog|reset", 2, ADMIN_ONLY, node::slow_log_reset).tips(ALL_NODES).doc(
         "2.2.12",

@@ -1,6 +1,6 @@
 //! Commands for scripts and functions.
 
-use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, KeySpec, Parse};
+use super::super::spec::{AclCategories, Audit, CommandFlags, CommandGroup, CommandSpec, KeySpec, Parse};
 use crate::commands::{container, scripts};
 
 const NOSCRIPT: CommandFlags = CommandFlags::NOSCRIPT;
@@ -53,24 +53,24 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 const SCRIPT: &[CommandSpec] = &[
     row("script|exists", -3, NOSCRIPT, scripts::exists).tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
         .doc("2.6.0", "O(N) for N hashes", "Returns whether each script is cached."),
-    row("script|flush", -2, NOSCRIPT, scripts::flush).tips(ALL_NODES).doc("2.6.0", CONSTANT, "Empties the cache."),
+    row("script|flush", -2, NOSCRIPT, scripts::flush).tips(ALL_NODES).audit(Audit::Always).doc("2.6.0", CONSTANT, "Empties the cache."),
     row("script|help", 2, HELP, scripts::help).doc("5.0.0", CONSTANT, "Lists the subcommands."),
-    row("script|kill", 2, WHILE_BUSY, scripts::kill).doc("2.6.0", CONSTANT, "Ends long scripts and functions, which then write nothing."),
+    row("script|kill", 2, WHILE_BUSY, scripts::kill).audit(Audit::Always).doc("2.6.0", CONSTANT, "Ends long scripts and functions, which then write nothing."),
     row("script|load", 3, NOSCRIPT.with(CommandFlags::STALE), scripts::load).tips(ALL_NODES)
         .doc("2.6.0", BYTES, "Caches a script and returns its hash."),
 ];
 
 #[rustfmt::skip]
 const FUNCTION: &[CommandSpec] = &[
-    row("function|delete", 3, WRITE, scripts::delete_library).doc("7.0.0", CONSTANT, "Deletes a library."),
+    row("function|delete", 3, WRITE, scripts::delete_library).audit(Audit::Always).doc("7.0.0", CONSTANT, "Deletes a library."),
     row("function|dump", 2, NOSCRIPT, scripts::dump_libraries).doc("7.0.0", BYTES, "Returns all libraries as a payload."),
-    row("function|flush", -2, WRITE, scripts::flush_libraries).doc("7.0.0", CONSTANT, "Deletes all libraries."),
+    row("function|flush", -2, WRITE, scripts::flush_libraries).audit(Audit::Always).doc("7.0.0", CONSTANT, "Deletes all libraries."),
     row("function|help", 2, HELP, scripts::function_help).doc("7.0.0", CONSTANT, "Lists the subcommands."),
-    row("function|kill", 2, WHILE_BUSY, scripts::kill).doc("7.0.0", CONSTANT, "Ends long scripts and functions, which then write nothing."),
+    row("function|kill", 2, WHILE_BUSY, scripts::kill).audit(Audit::Always).doc("7.0.0", CONSTANT, "Ends long scripts and functions, which then write nothing."),
     row("function|list", -2, NOSCRIPT, scripts::list_libraries).tips(&["nondeterministic_output_order"])
         .doc("7.0.0", "O(N) for N functions", "Describes the libraries."),
-    row("function|load", -3, GROWS, scripts::load_library).doc("7.0.0", BYTES, "Stores a library."),
-    row("function|restore", -3, GROWS, scripts::restore_libraries).doc("7.0.0", BYTES, "Stores the libraries of a payload."),
+    row("function|load", -3, GROWS, scripts::load_library).audit(Audit::Always).doc("7.0.0", BYTES, "Stores a library."),
+    row("function|restore", -3, GROWS, scripts::restore_libraries).audit(Audit::Always).doc("7.0.0", BYTES, "Stores the libraries of a payload."),
     row("function|stats", 2, WHILE_BUSY, scripts::statistics).tips(&["nondeterministic_output"])
         .doc("7.0.0", CONSTANT, "Counts the libraries and functions."),
 ];

@@ -1,6 +1,6 @@
 //! Commands for users.
 
-use super::super::spec::{CommandFlags, CommandGroup, CommandSpec, Parse};
+use super::super::spec::{Audit, CommandFlags, CommandGroup, CommandSpec, Parse};
 use crate::commands::admin::acl;
 
 const ANYTIME: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
@@ -27,7 +27,7 @@ const ACL: &[CommandSpec] = &[
         "O(1) for each user",
         "Deletes users and ends their connections.",
     ),
-    row("acl|dryrun", -4, ADMIN_ONLY, acl::dry_run).doc(
+    row("acl|dryrun", -4, ADMIN_ONLY, acl::dry_run).audit(Audit::Never).doc(
         "7.0.0",
         "O(1)",
         "Returns whether a user may run a command, without running it.",
@@ -37,13 +37,13 @@ const ACL: &[CommandSpec] = &[
         "O(1)",
         "Returns a random password.",
     ),
-    row("acl|getuser", 3, ADMIN_ONLY, acl::get_user).doc(
+    row("acl|getuser", 3, ADMIN_ONLY, acl::get_user).audit(Audit::Never).doc(
         "6.0.0",
         "O(N) for N rules of the user",
         "Returns the permissions of a user and the hashes of its passwords.",
     ),
     row("acl|help", 2, ANYTIME, acl::help).doc("6.0.0", "O(1)", "Lists the subcommands."),
-    row("acl|list", 2, ADMIN_ONLY, acl::list).doc(
+    row("acl|list", 2, ADMIN_ONLY, acl::list).audit(Audit::Never).doc(
         "6.0.0",
         "O(N) for N users",
         "Returns all users, each with the rules that define it.",
@@ -53,7 +53,7 @@ const ACL: &[CommandSpec] = &[
         "O(1)",
         "Refused: users are stored by the cluster, not in a file.",
     ),
-    row("acl|log", -2, ADMIN_ONLY, acl::log).doc(
+    row("acl|log", -2, ADMIN_ONLY, acl::log).audit(Audit::With("RESET")).doc(
         "6.0.0",
         "O(N) for N entries returned",
         "Returns what this node refused and to whom, or clears that list.",
@@ -68,7 +68,7 @@ const ACL: &[CommandSpec] = &[
         "O(N) for N rules",
         "Creates or changes a user.",
     ),
-    row("acl|users", 2, ADMIN_ONLY, acl::users).doc(
+    row("acl|users", 2, ADMIN_ONLY, acl::users).audit(Audit::Never).doc(
         "6.0.0",
         "O(N) for N users",
         "Returns the names of all users.",

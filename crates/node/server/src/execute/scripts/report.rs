@@ -75,7 +75,7 @@ fn record_call(node: &Node, client: &Client, call: &TracedCall) {
         }
         return;
     };
-    if spec.is_audited() {
+    if spec.is_audited(&request) {
         audit::of_command(&client.account(), client.peer(), call.database, spec, &request)
             .finish(call.has_failed.then_some("ERR"));
     }
