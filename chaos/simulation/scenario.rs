@@ -26,6 +26,7 @@ mod rollback;
 mod service;
 mod stalls;
 mod standby_commands;
+mod teams;
 
 use std::time::Duration;
 
@@ -82,6 +83,7 @@ pub enum Scenario {
     Flapping,
     Overload,
     Backlogs,
+    Teams,
 }
 
 impl Scenario {
@@ -91,9 +93,11 @@ impl Scenario {
             Self::InterruptedGoal => Some(Feature::Goals),
             Self::OldCluster => Some(Feature::Upgrade),
             Self::HungDisks | Self::Overload => Some(Feature::SlowDisks),
-            Self::InterruptedMigration | Self::CalmResharding | Self::WithheldImage | Self::CutOffRouter => {
-                Some(Feature::Reshard)
-            }
+            Self::InterruptedMigration
+            | Self::CalmResharding
+            | Self::WithheldImage
+            | Self::CutOffRouter
+            | Self::Teams => Some(Feature::Reshard),
             _ => None,
         }
     }
@@ -179,6 +183,7 @@ impl Scenario {
             Self::Flapping => service::flap(world),
             Self::Overload => service::overload_all_nodes(world),
             Self::Backlogs => backlogs::report_across_a_failover(world),
+            Self::Teams => teams::fill_a_database(world),
             Self::OldCluster => old_cluster::replace_all_nodes(world),
         }?;
         heal(world)

@@ -40,8 +40,8 @@ const START_MS_MAX: u64 = 900;
 const CONCURRENT_MAX: usize = 16;
 /// The longest pause between a trial's setup and its scripts, in which a fault may begin.
 const DELAY_MS_MAX: u64 = 1_200;
-/// Database 0 is shared with the long-lived streams.
-const PRIVATE_DATABASES: std::ops::RangeInclusive<u8> = 1..=15;
+/// Database 0 is shared with the long-lived streams, and the scenario `teams` has the next two.
+const PRIVATE_DATABASES: std::ops::RangeInclusive<u8> = 3..=15;
 /// How often the keys of a trial are read at the end before the cluster counts as stuck.
 const FINAL_READS_MAX: u32 = 10;
 const FINAL_READ_PAUSE: Duration = Duration::from_millis(200);

@@ -573,3 +573,18 @@ tests:
             exp_annotations:
               summary: "A password or the cluster secret does not protect the data: passwords-differ"
               description: "`rivermark cluster status` names the nodes and the fix."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_limit_usage_ratio{instance="a", db="0", limit="memory"}', values: 0.79 0.8x4 }
+      - { series: 'rivermark_limit_usage_ratio{instance="b", db="0", limit="memory"}', values: 0.79 0.8x4 }
+      - { series: 'rivermark_limit_usage_ratio{instance="a", user="mail", limit="connections"}', values: 0.5x5 }
+    alert_rule_test:
+      - { alertname: RivermarkLimitNear, eval_time: 1m, exp_alerts: [] }
+      - alertname: RivermarkLimitNear
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, db: "0", limit: memory }
+            exp_annotations:
+              summary: "Database 0 is near its memory limit"
+              description: "At the limit, its clients are refused or slowed. See `rivermark usage`, and tell its team or raise the limit with `rivermark limits set`."

@@ -17,6 +17,7 @@ mod health;
 mod history;
 mod idempotence;
 mod identity;
+mod logins;
 mod membership;
 mod moves;
 mod order;

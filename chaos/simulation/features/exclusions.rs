@@ -37,7 +37,7 @@ fn of_scenario(scenario: Scenario, feature: Feature) -> Option<&'static str> {
         | (HungDisks | FalseAlarm | WrongClocks | HiddenDamage | RecoveryWithHiddenDamage, Reshard) => {
             "the scenario's expectations assume that the shards have no other work"
         }
-        (HungDisks | WrongClocks | CutOffRouter | Backlogs, TightDisk | TightMemory) => {
+        (HungDisks | WrongClocks | CutOffRouter | Backlogs | Teams, TightDisk | TightMemory) => {
             "the scenario expects writes to succeed in time, and a limit would refuse them"
         }
         (WrongClocks, Values | Scripts) => {
@@ -54,6 +54,7 @@ fn of_scenario(scenario: Scenario, feature: Feature) -> Option<&'static str> {
         }
         (StandbyCommands, Reshard | Upgrade | Restarts | OneShard) => return None,
         (StandbyCommands, _) => "the cluster becomes a standby, which refuses the work of other clients",
+        (Teams, Upgrade) => "limits need the new cluster version",
         (Functions, Values | Scripts) => "those clients do not expect their scripts to be flushed",
         _ => return None,
     })

@@ -316,6 +316,14 @@ groups:
           summary: "{{ $labels.instance }} uses more than 85% of its memory{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Writes will be refused with OOM. Near `maxmemory`, trim the largest streams (`rivermark streams --sort bytes`). Otherwise lower `history-memory`, or add memory."
 
+      - alert: RivermarkLimitNear
+        expr: max by (cluster, db, user, limit) (rivermark_limit_usage_ratio) >= 0.8
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ with $labels.db }}Database {{ . }}{{ else }}User {{ $labels.user }}{{ end }} is near its {{ $labels.limit }} limit{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "At the limit, its clients are refused or slowed. See `rivermark usage`, and tell its team or raise the limit with `rivermark limits set`."
+
       - alert: RivermarkDiskSlow
         expr: histogram_quantile(0.99, rate(rivermark_log_sync_duration_seconds_bucket[5m])) > 0.5
         for: 10m

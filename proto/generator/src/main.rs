@@ -13,7 +13,8 @@ const FILES: [(&str, &str); 3] = [
 const IN_JSON: [&str; 7] =
     ["NodeStatus", "ResourcePressure", "StorageStatus", "NodeUsage", "LostFile", "OtherCluster", "RefusalCount"];
 /// The fields of `NodeStatus` that the JSON leaves out, or shows elsewhere.
-const NOT_IN_JSON: [&str; 12] = [
+const NOT_IN_JSON: [&str; 13] = [
+    "largest_data",
     "topology_epoch",
     "replicas",
     "routers",

@@ -143,7 +143,8 @@ impl Permissions {
         for selector in &self.selectors {
             let only = (!selector.allows_always(spec))
                 .then(|| selector.first_arguments.get(spec.name).map_or(&[][..], Vec::as_slice));
-            let databases = if uses_current_database(spec) { &selector.databases } else { &Databases::All };
+            let needs_databases = uses_current_database(spec) || spec.name == "xlimit|list";
+            let databases = if needs_databases { &selector.databases } else { &Databases::All };
             match &selector.keys {
                 Patterns::Some(patterns) if !access.is_empty() => {
                     let sufficient = patterns.iter().filter(|pattern| grants(pattern.access, access));
@@ -268,7 +269,7 @@ impl CompiledSelector {
         match spec.name {
             "xdefault|set" | "xdefault|del" => return check_default_policy(patterns, spec, request),
             "xstandby|point" | "xstandby|read" => return check_selection(patterns, spec, request),
-            "xstandby|stage" | "xstandby|commit" if !patterns.iter().any(writes_all_keys) => {
+            "xstandby|stage" | "xstandby|commit" | "xlimit|set" if !patterns.iter().any(writes_all_keys) => {
                 return Err(Denial::Key(spec.name_words()));
             }
             // Like RESTORE, they let the user state a dead letter's origin, which may be a stream of somebody else.
@@ -355,6 +356,8 @@ fn databases_used(spec: &CommandSpec, request: &Request, current: DatabaseIndex)
         | "cluster|getkeysinslot"
         | "xdefault|set"
         | "xdefault|del"
+        | "xlimit|set"
+        | "xlimit|list"
         | "xstandby|changes"
         | "xstandby|point"
         | "xstandby|read"

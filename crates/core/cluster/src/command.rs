@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use rivermark_commands::limit::Limits;
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
 
 use crate::archive::ArchiveChange;
 use crate::colocation::Colocation;
 use crate::goal::{ConfiguredGoal, GoalChange, GoalRequest, Step};
+use crate::logins::NamedLogin;
 use crate::recovery::record::Recovery;
 use crate::scripts::{AddLibraries, CachedScript};
 use crate::settings::{Setting, SettingError};
@@ -127,6 +129,11 @@ pub enum Command {
     Archive(ArchiveChange),
     /// Needs `versions::KNOWN_STANDBYS`.
     NoteStandby(KnownStandby),
+    /// Changes the limits that it names. Needs `versions::LIMITS`.
+    SetLimits(Limits),
+    /// Replaces the login of that name. This and the next one need `versions::LOGINS`.
+    SetLogin(NamedLogin),
+    RemoveLogin(String),
 }
 
 impl Command {
@@ -168,6 +175,8 @@ impl Command {
             Self::Standby(change) => change.version(),
             Self::Archive(change) => change.version(),
             Self::NoteStandby(_) => versions::KNOWN_STANDBYS,
+            Self::SetLimits(_) => versions::LIMITS,
+            Self::SetLogin(_) | Self::RemoveLogin(_) => versions::LOGINS,
             Self::RequestGoal(_) => versions::GUARDED_GOALS,
             Self::ResetTime(_) => versions::TIME_RESET,
             Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_commands::codec::{Reader, WireValue};
 use rivermark_commands::command::{AssignedRole, Role};
+use rivermark_commands::limit::Limits;
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::{FunctionInfo, Script, ScriptFlags};
 use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis};
@@ -24,6 +25,7 @@ use crate::colocation::Colocation;
 use crate::command::{Bootstrap, Command, Recover, SetUser, UpdateNode};
 use crate::goal::{ConfiguredGoal, Departure, Goal, GoalChange, GoalRequest, Step};
 use crate::invariants;
+use crate::logins::{LoginRole, NamedLogin};
 use crate::outcome::{Outcome, Rejection, Risk};
 use crate::recovery::record::Recovery;
 use crate::scripts::{AddLibraries, CachedScript, Library, ScriptCache};
@@ -204,6 +206,9 @@ variants! {
     38 => Standby(change) as change,
     39 => Archive(change) as change,
     40 => NoteStandby(standby) as standby,
+    41 => SetLimits(limits) as limits,
+    42 => SetLogin(login) as login,
+    43 => RemoveLogin(name) as name,
 }
 
 message! {
@@ -312,6 +317,9 @@ variants! {
     44 => LibraryRefused { 5 => reason: one },
     45 => Standby(refusal) as { 6 => refusal: one },
     46 => OtherArchiver { 5 => location: one, 6 => reported_at: one },
+    47 => UserUnknown {},
+    48 => TooManyLogins {},
+    49 => LoginForbidden {},
 }
 
 message! {
@@ -346,6 +354,8 @@ message! {
     29 => standby: unless_default,
     30 => known_standbys: repeated,
     31 => expects_archive: unless_default,
+    32 => limits: repeated,
+    33 => logins: repeated,
         0 => owners: derived,
     } then complete_topology
 }
@@ -479,6 +489,8 @@ message! { "library", Library { 1 => name: one, 2 => code: one, 3 => functions: 
 message! { "libraries", AddLibraries { 1 => libraries: repeated, 2 => flushes: one, 3 => replaces: one } }
 
 message! { "standby", Standby { 1 => assigned: one, 2 => source: one, 3 => promoted_at: optional, 4 => point: unless_default } }
+message! { "named login", NamedLogin { 1 => name: one, 2 => role: one, 3 => public_key: one } }
+numbered! { "login role", LoginRole { 1 => Backup, 2 => Operator } }
 message! { "known standby", KnownStandby { 1 => id: one, 2 => follower_host: one, 3 => seen_at: one } }
 message! { "assigned role", AssignedRole { 1 => role: one, 2 => epoch: one } }
 variants! { "role", Role: 1 => Primary {}, 2 => Standby { 1 => follower: one }, 3 => Promoting {}, }
@@ -590,11 +602,25 @@ impl Content for DefaultPolicy {
     }
 
     fn read(input: Input<'_>) -> Decoded<Self> {
-        let encoded = Bytes::read(input)?;
-        let mut reader = Reader::new(&encoded);
-        let policy = Self::decode(&mut reader).and_then(|policy| reader.finish().map(|()| policy));
-        policy.map_err(|_| DecodeError::Invalid("default policy"))
+        read_wire_value(input, "default policy")
     }
+}
+
+impl Content for Limits {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.encode(out);
+    }
+
+    fn read(input: Input<'_>) -> Decoded<Self> {
+        read_wire_value(input, "limits")
+    }
+}
+
+fn read_wire_value<T: WireValue>(input: Input<'_>, what: &'static str) -> Decoded<T> {
+    let encoded = Bytes::read(input)?;
+    let mut reader = Reader::new(&encoded);
+    let value = T::decode(&mut reader).and_then(|value| reader.finish().map(|()| value));
+    value.map_err(|_| DecodeError::Invalid(what))
 }
 
 /// A member that is not stored, because `complete_topology` computes it.

@@ -18,6 +18,7 @@ mod encoding;
 pub mod goal;
 pub mod invariants;
 mod leaders;
+pub mod logins;
 mod machine;
 mod outcome;
 pub mod planner;

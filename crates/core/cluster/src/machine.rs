@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rivermark_commands::limit::{Limits, Owner};
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::limits::{DEFAULT_POLICIES_MAX, NODES_MAX, SHARD_REPLICAS_MAX, ZONE_BYTES_MAX};
 use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis, versions};
@@ -21,6 +22,7 @@ use crate::colocation::Colocation;
 use crate::command::{Bootstrap, Command, Recover, SetUser, UpdateNode};
 use crate::encoding;
 use crate::goal::{Departure, GoalChange, GoalRequest, Step};
+use crate::logins::{LOGINS_MAX, NamedLogin};
 use crate::outcome::{Outcome, Rejection};
 use crate::recovery::SHARD_IDS_SKIPPED;
 use crate::recovery::record::Recovery;
@@ -198,6 +200,9 @@ impl Machine {
             Command::EndRestore(id) => Ok(Change::made_if(self.change().restores.remove(id))),
             Command::SetDefaultPolicy(policy) => self.set_default_policy(&policy.pattern, Some(policy)),
             Command::RemoveDefaultPolicy(pattern) => self.set_default_policy(pattern, None),
+            Command::SetLimits(limits) => self.set_limits(limits),
+            Command::SetLogin(login) => self.set_login(&login.name, Some(login)),
+            Command::RemoveLogin(name) => self.set_login(name, None),
             Command::SetZone { node, zone } => self.set_zone(*node, zone),
             Command::SetGoal(change) => {
                 self.set_goal(&GoalRequest { change: *change, is_forced: true, colocation: None })
@@ -382,6 +387,29 @@ impl Machine {
         Ok(Change::made_if(
             std::mem::replace(&mut self.change().default_policies, all) != self.topology.default_policies,
         ))
+    }
+
+    fn set_limits(&mut self, change: &Limits) -> Result<Change, Rejection> {
+        if matches!(&change.owner, Owner::User(name) if name != DEFAULT_USER && self.topology.users.get(name).is_none())
+        {
+            return Err(Rejection::UserUnknown);
+        }
+        let changed = change.replacing(self.topology.limits_of(&change.owner));
+        let mut all = self.topology.limits.clone();
+        all.retain(|known| known.owner != change.owner);
+        all.extend(Some(changed).filter(|changed| !changed.values.is_empty()));
+        all.sort_by(|one, other| one.owner.cmp(&other.owner));
+        Ok(Change::made_if(std::mem::replace(&mut self.change().limits, all) != self.topology.limits))
+    }
+
+    fn set_login(&mut self, name: &str, login: Option<&NamedLogin>) -> Result<Change, Rejection> {
+        let others = self.topology.logins.iter().filter(|known| known.name != name);
+        let mut all = Vec::from_iter(others.chain(login).cloned());
+        if all.len() > LOGINS_MAX {
+            return Err(Rejection::TooManyLogins);
+        }
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(Change::made_if(std::mem::replace(&mut self.change().logins, all) != self.topology.logins))
     }
 
     fn raise_version(&mut self, version: u32, supported_by: &BTreeSet<NodeId>) -> Result<Change, Rejection> {
@@ -587,6 +615,9 @@ impl Machine {
         }
         users.version = self.topology.epoch + 1;
         self.change().users = Arc::new(users);
+        self.change()
+            .limits
+            .retain(|limits| !matches!(&limits.owner, Owner::User(name) if names.contains(name)));
         Ok(Change::Made)
     }
 }

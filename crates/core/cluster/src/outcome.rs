@@ -5,6 +5,7 @@ use rivermark_types::limits::{
 };
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
+use crate::logins::LOGINS_MAX;
 use crate::scripts::CachedScript;
 use crate::standby::{CopyProgress, StandbyRefusal};
 
@@ -91,6 +92,12 @@ pub enum Rejection {
     UsersTooLarge,
     #[error("the cluster has as many default policies as it can have")]
     TooManyDefaultPolicies,
+    #[error("there is no such user")]
+    UserUnknown,
+    #[error("the cluster has {LOGINS_MAX} logins, which is the maximum: delete one first")]
+    TooManyLogins,
+    #[error("the role of this login does not allow that: use the cluster secret")]
+    LoginForbidden,
     #[error("the default user cannot be removed")]
     CannotRemoveDefaultUser,
     /// The node was added after the proposer had collected the versions that the nodes support.

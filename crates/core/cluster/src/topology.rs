@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crc::{CRC_64_XZ, Crc};
 use rivermark_commands::command::{ClusterInfo, MigrationCommand, OutboxCommand, Resume, SlotMap};
+use rivermark_commands::limit::{Limits, Owner};
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::FunctionInfo;
 use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
@@ -13,6 +14,7 @@ use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis, versions};
 use crate::address;
 use crate::colocation::Colocation;
 use crate::goal::{ConfiguredGoal, Departure, Goal, GoalChange, GoalRequest};
+use crate::logins::NamedLogin;
 use crate::outcome::{Rejection, Risk};
 use crate::planner::splits;
 use crate::recovery::SHARD_IDS_SKIPPED;
@@ -197,6 +199,10 @@ pub struct Topology {
     pub(crate) standby: Standby,
     pub(crate) known_standbys: Vec<KnownStandby>,
     pub(crate) expects_archive: bool,
+    /// In the order of their owners. Each has a limit.
+    pub(crate) limits: Vec<Limits>,
+    /// In the order of their names.
+    pub(crate) logins: Vec<NamedLogin>,
 }
 
 impl Default for Topology {
@@ -234,6 +240,8 @@ impl Default for Topology {
             standby: Standby::default(),
             known_standbys: Vec::new(),
             expects_archive: false,
+            limits: Vec::new(),
+            logins: Vec::new(),
         }
     }
 }
@@ -596,6 +604,19 @@ impl Topology {
     /// Whether the cluster is archived, or has its data from one that was.
     pub fn expects_archive(&self) -> bool {
         self.expects_archive
+    }
+
+    /// Of the databases, and then of the users.
+    pub fn limits(&self) -> &[Limits] {
+        &self.limits
+    }
+
+    pub fn logins(&self) -> &[NamedLogin] {
+        &self.logins
+    }
+
+    pub fn limits_of(&self, owner: &Owner) -> Option<&Limits> {
+        self.limits.binary_search_by(|limits| limits.owner.cmp(owner)).ok().map(|index| &self.limits[index])
     }
 
     /// What a shard needs to know to apply policies.

@@ -10,6 +10,7 @@ pub mod codec;
 pub mod command;
 pub mod dead_letter;
 pub mod fields;
+pub mod limit;
 pub mod outcome;
 pub mod path;
 pub mod point;

@@ -171,7 +171,8 @@ pub struct Publish {
     pub payload: Bytes,
 }
 
-/// The calls of one command, which may be one that only Redis has.
+/// The calls of one command, which may be one that only Redis has. The count without a name is of the script itself, so that routers
+/// of earlier releases skip it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallCount {
     pub name: Bytes,

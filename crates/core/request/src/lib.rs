@@ -14,7 +14,7 @@ mod tests;
 
 use rivermark_acl::{Denial, Permissions};
 use rivermark_commands::{Command, Query};
-use rivermark_protocol::commands::parsed::{NodeCommand, QueueRequest};
+use rivermark_protocol::commands::parsed::{LimitCommand, NodeCommand, QueueRequest};
 use rivermark_protocol::{CommandSpec, Parsed, ReplyError, Request};
 use rivermark_stream::dump_version;
 use rivermark_types::{DatabaseIndex, versions};
@@ -91,6 +91,7 @@ fn check_version(parsed: &Parsed, cluster_version: u32) -> Result<(), ReplyError
         Parsed::Command(command) => command.version(),
         Parsed::Query(query) => query.version(),
         Parsed::Node(NodeCommand::Queue(QueueRequest::SetDefault(policy))) => policy.version(),
+        Parsed::Node(NodeCommand::Limit(LimitCommand::Set(_))) => versions::LIMITS,
         _ => versions::FIRST,
     };
     if needed <= cluster_version {

@@ -1,5 +1,7 @@
 //! The commands that one script sends with `redis.call`.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use rivermark_acl::{Denial, Permissions};
 use rivermark_commands::command::{ScriptCall, Step};
@@ -130,7 +132,9 @@ impl<'a, 's, 'c> Calls<'a, 's, 'c> {
         calls
     }
 
-    pub fn finish(self) -> Result<ScriptReport, Abort> {
+    /// `took` is the time of the whole script.
+    pub fn finish(mut self, took: Duration) -> Result<ScriptReport, Abort> {
+        self.report.counts.push(CallCount { micros: took.as_micros() as u64, ..CallCount::default() });
         self.abort.map_or(Ok(self.report), Err)
     }
 

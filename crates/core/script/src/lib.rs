@@ -237,9 +237,10 @@ impl Interpret for BatchRun<'_> {
         let permissions = call.caller.user.as_ref().map(|(_, encoded)| permissions_of(permissions, encoded));
         let mut calls = Calls::new(call, shard, permissions, &self.shard.runner);
         self.kill_switch.begin_script();
+        let began = self.shard.runner.now();
         let reply = interpreter.run(&invocation, &mut calls);
         let is_killed = self.kill_switch.end_script();
-        let report = calls.finish();
+        let report = calls.finish(self.shard.runner.now().saturating_sub(began));
         let memory_bytes = shard.earned().memory_bytes as u64;
         self.last = Some(LastScript { id, first_key: call.keys.first().cloned(), budget, memory_bytes });
         if is_killed {

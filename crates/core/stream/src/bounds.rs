@@ -1,9 +1,12 @@
-//! A shard's slots and memory limit. It refuses keys of other shards, and growth beyond the limit.
+//! A shard's slots and limits. It refuses keys of other shards, and growth beyond a limit.
 
 use rivermark_commands::Rejection;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::command::Bound;
-use rivermark_types::{SLOT_COUNT, Slot, StreamKey, UnixMillis};
+use rivermark_commands::limit::{DatabaseBound, FullDatabase, Limit};
+use rivermark_types::{DatabaseIndex, SLOT_COUNT, Slot, StreamKey, UnixMillis};
+
+use crate::keyspace::Keyspace;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
@@ -17,9 +20,11 @@ pub struct Bounds {
     pub held_until: UnixMillis,
     /// The same, for lack of disk space.
     pub disk_held_until: UnixMillis,
+    pub databases: Vec<DatabaseBound>,
 }
 
-/// The record of earlier releases. `disk_held_until` is in that of history, and `slot_epoch` in that of migrations.
+/// The record of earlier releases. `disk_held_until` is in that of history, `slot_epoch` in that of migrations, and
+/// `databases` has its own.
 impl WireValue for Bounds {
     fn encode(&self, out: &mut Vec<u8>) {
         self.slots.encode(out);
@@ -44,6 +49,24 @@ impl Bounds {
             Bound::Bytes(max) => self.bytes_max = *max,
             Bound::HoldMs(ms) => self.held_until = UnixMillis::new(stamp.get().saturating_add(*ms)),
             Bound::DiskHoldMs(ms) => self.disk_held_until = UnixMillis::new(stamp.get().saturating_add(*ms)),
+            Bound::Databases(bounds) => self.databases.clone_from(bounds),
+        }
+    }
+
+    pub(crate) fn full_databases(&self, keyspace: &Keyspace) -> impl Iterator<Item = FullDatabase> {
+        self.databases.iter().filter_map(|bound| bound.exceeded_by(keyspace.usage_of(bound.database)))
+    }
+
+    /// How much more a database may store. `None` if it has no such limit.
+    pub(crate) fn room_in(&self, keyspace: &Keyspace, database: DatabaseIndex, limit: Limit) -> Option<u64> {
+        let bound = self.databases.iter().find(|bound| (bound.database, bound.limit) == (database, limit))?;
+        Some(bound.bytes_max.saturating_sub(keyspace.usage_of(database).of(limit)))
+    }
+
+    /// Lets each bound follow the keys of a migration, so that the shard keeps its room until the bounds are set again.
+    pub(crate) fn adjust_databases(&mut self, moved: &Keyspace, operation: fn(u64, u64) -> u64) {
+        for bound in &mut self.databases {
+            bound.bytes_max = operation(bound.bytes_max, moved.usage_of(bound.database).of(bound.limit));
         }
     }
 

@@ -30,6 +30,7 @@ pub(crate) mod xtrim;
 use std::slice::from_ref;
 
 use rivermark_commands::command::{Command, Route, Settings, Slice};
+use rivermark_commands::limit::Limit;
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_commands::script::Publish;
 use rivermark_commands::{BlobResult, Effect, Tally, table};
@@ -159,14 +160,18 @@ impl Change<'_> {
     }
 
     #[inline]
-    pub fn copy_limits(&self) -> CopyLimits {
+    pub fn copy_limits(&self, database: DatabaseIndex) -> CopyLimits {
         let is_short = self.stamp < self.bounds.held_until.max(self.bounds.disk_held_until);
+        let mut spare_bytes = self
+            .bounds
+            .bytes_max
+            .map_or(usize::MAX, |max| (max as usize).saturating_sub(self.memory_bytes()));
+        if let Some(room) = self.bounds.room_in(self.keyspace, database, Limit::Memory) {
+            spare_bytes = spare_bytes.min(room as usize);
+        }
         CopyLimits {
             group_bytes: if is_short { KEPT_JOBS_BYTES_MAX_WHEN_SHORT } else { KEPT_JOBS_BYTES_MAX },
-            spare_bytes: self
-                .bounds
-                .bytes_max
-                .map_or(usize::MAX, |max| (max as usize).saturating_sub(self.memory_bytes())),
+            spare_bytes,
         }
     }
 
@@ -211,6 +216,9 @@ impl Change<'_> {
             && command.needs_memory()
         {
             return Some(shortage);
+        }
+        if let Some(full) = self.bounds.full_databases(self.keyspace).find(|full| command.grows(*full)) {
+            return Some(Rejection::DatabaseFull(full.database, full.limit));
         }
         self.cross_shard.reservations.blocking_command(command).map(Rejection::Reserved)
     }

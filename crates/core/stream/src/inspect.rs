@@ -6,6 +6,7 @@ pub(crate) mod group;
 pub(crate) mod keys;
 pub mod libraries;
 mod queues;
+mod usage;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 pub use self::group::{ConsumerView, GroupTotals, GroupView, PendingView};
 pub use self::keys::{KeyView, MemberView};
 pub use self::queues::{FollowedKey, ListTotals};
+pub use self::usage::PrefixUsage;
 pub use crate::keyspace::flows::{FOLLOWED_KEYS_MAX, Flow, LONG_LIST_ITEMS};
 use crate::stream::Stream;
 use crate::stream::block::Block;

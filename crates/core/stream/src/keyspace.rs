@@ -14,6 +14,7 @@ pub(crate) mod object;
 mod prepared;
 mod removed;
 mod stream_mut;
+mod stream_usage;
 mod terms;
 pub(crate) mod value_key;
 mod values;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 use rivermark_commands::DeferredDrop;
 use rivermark_commands::command::MissingKey;
+use rivermark_commands::limit::DatabaseUsage;
 use rivermark_commands::outcome::Losses;
 use rivermark_commands::query::MISSING_SINCE;
 use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
@@ -37,6 +39,7 @@ use self::object::{Object, ObjectRef, in_key_order};
 use self::prepared::PreparedValue;
 pub(crate) use self::removed::RemovedKeys;
 pub(crate) use self::stream_mut::{StreamMut, Watchers};
+use self::stream_usage::StreamUsage;
 pub(crate) use self::terms::TermTimes;
 pub use self::values::ValueTotals;
 use self::values::Values;
@@ -98,7 +101,7 @@ pub(crate) struct Keyspace {
 struct Totals {
     /// The version handed out last.
     version: u64,
-    usage: Usage,
+    usage: StreamUsage,
     /// See [`rivermark_commands::Footprint::garbage`].
     garbage: u64,
     /// So that a write-out need not visit all streams. Keys stay until the next release, even if their streams no longer have
@@ -111,11 +114,16 @@ struct Totals {
 
 impl Totals {
     /// Returns the stream's usage after the change.
-    fn recount(&mut self, shared: &mut Arc<Stream>, change: impl FnOnce(&mut Stream)) -> Usage {
+    fn recount(
+        &mut self,
+        key: &StreamKey,
+        shared: &mut Arc<Stream>,
+        change: impl FnOnce(&mut Stream),
+    ) -> Usage {
         let stream = Arc::make_mut(shared);
-        self.usage -= Usage::of(stream);
+        self.usage.subtract(key, Usage::of(stream));
         change(stream);
-        self.usage += Usage::of(stream);
+        self.usage.add(key, Usage::of(stream));
         Usage::of(stream)
     }
 }
@@ -243,23 +251,33 @@ impl Keyspace {
         counts == self.counts
             && self.values.are_valid()
             && self.fresh_streams().map(|stream| Usage::of(stream).fresh_bytes).sum::<u64>()
-                == self.totals.usage.fresh_bytes
-            && self.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum::<Usage>()
-                == self.totals.usage
+                == self.usage().fresh_bytes
+            && StreamUsage::count(self.iter()) == self.totals.usage
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.totals.usage.bytes + self.values.memory_bytes()
+        self.usage().bytes + self.values.memory_bytes()
     }
 
     /// What it counts for towards `maxmemory` in a cluster of this version.
     pub fn counted_bytes(&self, version: u32) -> usize {
-        self.totals.usage.bytes + self.values.counted_bytes(version)
+        self.usage().bytes + self.values.counted_bytes(version)
     }
 
     /// The usage of the streams.
     pub fn usage(&self) -> Usage {
-        self.totals.usage
+        self.totals.usage.all()
+    }
+
+    /// It includes the keys that have expired and are not removed yet.
+    pub fn usage_of(&self, database: DatabaseIndex) -> DatabaseUsage {
+        let streams = self.totals.usage.of(database);
+        let disk_bytes = streams.bytes + self.values.bytes_in(database);
+        DatabaseUsage {
+            keys: self.counts[usize::from(database.get())].keys,
+            memory_bytes: disk_bytes - streams.entry_bytes,
+            disk_bytes,
+        }
     }
 
     pub fn garbage(&self) -> u64 {
@@ -279,8 +297,12 @@ impl Keyspace {
     /// Changes the streams that match the predicate, but not their entries or timers.
     pub fn change_where(&mut self, predicate: impl Fn(&Stream) -> bool, mut change: impl FnMut(&mut Stream)) {
         self.recent.record_all();
-        self.streams
-            .change_where(|stream| predicate(stream), |shared| _ = self.totals.recount(shared, &mut change));
+        let keys: Vec<_> =
+            self.iter().filter(|(_, stream)| predicate(stream)).map(|(key, _)| key.clone()).collect();
+        for key in keys {
+            let shared = self.streams.get_mut(&key).expect("the key was just found");
+            self.totals.recount(&key, shared, &mut change);
+        }
     }
 
     /// The streams that may have fresh blobs, in key order.
@@ -301,8 +323,9 @@ impl Keyspace {
         let next = (keys.len() > RELEASED_STREAMS_MAX).then(|| keys.pop()).flatten();
         for key in keys {
             let shared = self.streams.get_mut(&key).filter(|stream| Usage::of(stream).fresh_bytes > 0);
-            let usage = shared
-                .map(|shared| self.totals.recount(shared, |stream| stream.entries.blocks.release(upto)));
+            let usage = shared.map(|shared| {
+                self.totals.recount(&key, shared, |stream| stream.entries.blocks.release(upto))
+            });
             if usage.is_none_or(|usage| usage.fresh_bytes == 0) {
                 self.totals.fresh.remove(&key);
             }
@@ -376,7 +399,7 @@ impl Keyspace {
             Object::Value(value) => self.values.insert(&key, value),
             Object::Stream(stream) => {
                 let usage = Usage::with_key(&key, &stream);
-                self.totals.usage += usage;
+                self.totals.usage.add(&key, usage);
                 if usage.fresh_bytes > 0 {
                     self.totals.fresh.insert(key.clone(), ());
                 }
@@ -495,7 +518,7 @@ impl Keyspace {
 
     fn detach_stream(&mut self, key: &StreamKey) -> Option<Arc<Stream>> {
         let stream = self.streams.remove(key)?;
-        self.totals.usage -= Usage::with_key(key, &stream);
+        self.totals.usage.subtract(key, Usage::with_key(key, &stream));
         self.totals.timers.update(key, &stream.timers(), &Timers::NONE);
         self.totals.fresh.remove(key);
         self.count_garbage(ObjectRef::Stream(&stream));
@@ -584,7 +607,7 @@ impl Keyspace {
     /// Removes all keys. Versions continue from where they were, so that WATCH notices a key that is created
     /// again.
     pub fn flush_all(&mut self) {
-        let Totals { version, usage, garbage, .. } = self.totals;
+        let Totals { version, garbage, .. } = self.totals;
         let mut removed_keys = self.removed_keys.take();
         if let Some(removed) = &mut removed_keys {
             if self.len() as u64 > SLICE_ENTRIES {
@@ -603,7 +626,7 @@ impl Keyspace {
             merged: self.merged.clone(),
             losses: self.losses.clone(),
             terms: self.terms.clone(),
-            totals: Totals { version, garbage: garbage + usage.cold_bytes, ..Totals::default() },
+            totals: Totals { version, garbage: garbage + self.usage().cold_bytes, ..Totals::default() },
             removed: self.removed + self.len() as u64,
             discarded: std::mem::take(&mut self.discarded),
             ..Self::default()
@@ -652,12 +675,12 @@ impl Keyspace {
             counts[usize::from(key.database().get())].add(object);
         }
         extracted.counts = counts;
-        extracted.totals.usage = extracted.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum();
+        extracted.totals.usage = StreamUsage::count(extracted.iter());
         for (own, gone) in self.counts.iter_mut().zip(extracted.counts) {
             own.keys -= gone.keys;
             own.expiring -= gone.expiring;
         }
-        self.totals.usage -= extracted.totals.usage;
+        self.totals.usage.remove(&extracted.totals.usage);
         extracted
     }
 
@@ -677,7 +700,7 @@ impl Keyspace {
         self.deadlines.merge(&other.deadlines);
         self.totals.fresh.merge(&other.totals.fresh);
         self.totals.timers.merge(&other.totals.timers);
-        self.totals.usage += other.totals.usage;
+        self.totals.usage.merge(&other.totals.usage);
         self.restore_version(other.totals.version);
         for (own, added) in self.counts.iter_mut().zip(other.counts) {
             own.keys += added.keys;
@@ -687,6 +710,6 @@ impl Keyspace {
 
     /// Counts the blobs of extracted keys that are dropped. The host may have written out the fresh ones too.
     pub fn count_as_garbage(&mut self, extracted: &Self) {
-        self.totals.garbage += extracted.totals.usage.cold_bytes + extracted.totals.usage.fresh_bytes;
+        self.totals.garbage += extracted.usage().cold_bytes + extracted.usage().fresh_bytes;
     }
 }

@@ -11,6 +11,8 @@ use crate::stream::Stream;
 pub(crate) struct Usage {
     /// The accounted size, which is the same on all replicas.
     pub bytes: usize,
+    /// The part of that which is entries.
+    pub entry_bytes: u64,
     pub fresh_bytes: u64,
     pub cold_bytes: u64,
 }
@@ -18,7 +20,12 @@ pub(crate) struct Usage {
 impl Usage {
     pub fn of(stream: &Stream) -> Self {
         let totals = stream.entries.blocks.totals();
-        Self { bytes: stream.memory_bytes(), fresh_bytes: totals.fresh_bytes, cold_bytes: totals.cold_bytes }
+        Self {
+            bytes: stream.memory_bytes(),
+            entry_bytes: totals.bytes,
+            fresh_bytes: totals.fresh_bytes,
+            cold_bytes: totals.cold_bytes,
+        }
     }
 
     pub fn with_key(key: &StreamKey, stream: &Stream) -> Self {
@@ -30,6 +37,7 @@ impl Usage {
 impl AddAssign for Usage {
     fn add_assign(&mut self, other: Self) {
         self.bytes += other.bytes;
+        self.entry_bytes += other.entry_bytes;
         self.fresh_bytes += other.fresh_bytes;
         self.cold_bytes += other.cold_bytes;
     }
@@ -38,6 +46,7 @@ impl AddAssign for Usage {
 impl SubAssign for Usage {
     fn sub_assign(&mut self, other: Self) {
         self.bytes -= other.bytes;
+        self.entry_bytes -= other.entry_bytes;
         self.fresh_bytes -= other.fresh_bytes;
         self.cold_bytes -= other.cold_bytes;
     }

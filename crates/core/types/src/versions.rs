@@ -119,3 +119,7 @@ pub const KNOWN_STANDBYS: u32 = 12;
 pub const JOINED_COLLECTIONS: u32 = 12;
 /// The metadata has the inventory of the archive, the points that it has lost, and whether the cluster should have one.
 pub const ARCHIVE_INVENTORY: u32 = 12;
+/// Databases and users can have limits, and shards enforce those of databases.
+pub const LIMITS: u32 = 12;
+/// Tools can use the RPC port with named logins.
+pub const LOGINS: u32 = 12;

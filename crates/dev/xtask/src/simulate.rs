@@ -87,6 +87,7 @@ const RUNS: [(&str, &[&str]); 8] = [
             "660:interrupted-migration+backups+relaxed",
             "662:calm-resharding+large-move",
             "668:cut-off-router",
+            "885:teams",
         ],
     ),
     (
@@ -132,7 +133,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 84] = [
+const MUTANTS: [(&str, &str, &str); 85] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -204,6 +205,7 @@ const MUTANTS: [(&str, &str, &str); 84] = [
     ("back-up-visible-keys", "880", "standby"),
     ("hide-losses", "960", "standby+recovery"),
     ("stay-out-of-memory", "1", "tight-memory"),
+    ("ignore-database-limits", "885", "teams"),
     ("trust-own-clock", "800", "wrong-clocks"),
     ("ignore-heartbeat-delay", "800", "wrong-clocks"),
     ("drop-unverified", "816", "hidden-damage+backups+relaxed"),

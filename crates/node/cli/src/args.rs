@@ -14,10 +14,13 @@ use rivermark_bench::BenchArguments;
 use rivermark_input::{CONFIG_VARIABLE, ConnectionArguments, duration, path};
 
 use crate::change::Change;
+use crate::clients::{self, ClientsArguments};
 use crate::context::{self, ContextCommand};
 use crate::inspect::Inspect;
-use crate::policy::{DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
+use crate::logins::{self, LoginsCommand};
+use crate::policy::{Access, DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
 use crate::table::ReportFormat;
+use crate::usage::{self, LimitsCommand};
 use crate::users::{self, UsersCommand};
 
 use rivermark_config::logs;
@@ -120,6 +123,18 @@ pub enum Action {
     /// List, create, change or delete users
     #[command(subcommand, after_help = users::EXAMPLES)]
     Users(Box<UsersCommand>),
+    /// Show what each database and user uses
+    #[command(after_help = usage::EXAMPLES)]
+    Usage(Box<Access>),
+    /// List or set the limits of databases and users
+    #[command(subcommand, after_help = usage::LIMITS_EXAMPLES)]
+    Limits(Box<LimitsCommand>),
+    /// List the connections of all nodes and routers, or close those of a user
+    #[command(after_help = clients::EXAMPLES)]
+    Clients(Box<ClientsArguments>),
+    /// List, create or revoke the logins with which backups and operators need no cluster secret
+    #[command(subcommand, after_help = logins::EXAMPLES)]
+    Logins(Box<LoginsCommand>),
     /// Save the addresses and credentials of clusters under names
     #[command(subcommand, after_help = context::EXAMPLES)]
     Context(ContextCommand),

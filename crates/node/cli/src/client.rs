@@ -17,6 +17,7 @@ use rivermark_dial::http::send;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles, pem};
 use rivermark_inspect::{ErrorBody, GroupColumn, ListRequest};
 use rivermark_output::{printable, say_err};
+use rivermark_server::security::login::{LoginDialer, LoginKey};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
@@ -154,6 +155,10 @@ impl Client {
     async fn with_login(mut self, arguments: &ConnectionArguments) -> anyhow::Result<Self> {
         let user = arguments.user.as_deref().unwrap_or("default");
         let mut password = given_password(arguments)?;
+        // It is for the RPC port, and must never be sent.
+        if password.as_deref().is_some_and(LoginKey::is_password) {
+            return Ok(self);
+        }
         let may_prompt = password.is_none() && stdin().is_terminal() && stdout().is_terminal();
         if may_prompt && (arguments.user.is_some() || self.needs_login().await?) {
             password = Some(rpassword::prompt_password(format!("Password for {user}: "))?.into_bytes());
@@ -309,6 +314,17 @@ fn failure(status: StatusCode, body: &[u8]) -> Failure {
             if status.is_server_error() { Failure::Unavailable(reason) } else { Failure::Refused(reason) }
         }
     }
+}
+
+/// `None` unless the given password is that of a named login.
+pub(crate) fn login_dialer(arguments: &ConnectionArguments) -> anyhow::Result<Option<LoginDialer>> {
+    let arguments = &context::resolve(arguments)?;
+    let Some(password) = given_password(arguments)?.filter(|it| LoginKey::is_password(it)) else {
+        return Ok(None);
+    };
+    let key = LoginKey::of(&password).context("the password of the login is incomplete or mistyped")?;
+    let tls = arguments.tls.as_ref().map(connector).transpose()?;
+    Ok(Some(LoginDialer { key: Arc::new(key), tls }))
 }
 
 fn given_password(arguments: &ConnectionArguments) -> anyhow::Result<Option<Vec<u8>>> {

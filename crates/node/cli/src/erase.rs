@@ -9,13 +9,15 @@ use rivermark_output::{human, say, say_err};
 use crate::admin::endpoint;
 use crate::args::OperateTarget;
 use crate::client::Client;
-use crate::operate::rpc::operator;
+use crate::operate::rpc::{Needs, operator};
 use crate::table::ReportFormat;
 
 /// # Errors
 /// Some files may still have removed entries.
 pub async fn run(target: &OperateTarget, format: ReportFormat) -> anyhow::Result<ExitCode> {
-    let operator = operator(&Client::open(&target.connection, endpoint).await?, &target.connection).await?;
+    let operator =
+        operator(&Client::open(&target.connection, endpoint).await?, &target.connection, Needs::Secret)
+            .await?;
     let erased = erase_deleted(&operator, target.wait_max(), &|step| say_err!("{step}")).await;
     let erased = erased.map_err(|cause| anyhow!("the erasure is not complete: {cause}"))?;
     match format {

@@ -12,12 +12,14 @@ mod args;
 mod backup;
 mod change;
 mod client;
+mod clients;
 mod consent;
 mod context;
 mod dev;
 mod erase;
 mod fork;
 mod inspect;
+mod logins;
 mod lost_writes;
 mod manual;
 mod operate;
@@ -27,6 +29,7 @@ mod promote;
 mod secret;
 mod server;
 mod table;
+mod usage;
 mod users;
 
 use std::process::ExitCode;
@@ -81,6 +84,10 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
         Action::Inspect(look) => Ok(inspect::run(&look, admin::endpoint)),
         Action::Change(command) => Ok(change::run(&command, admin::endpoint)),
         Action::Users(command) => Ok(users::run(&command, admin::endpoint)),
+        Action::Usage(access) => Ok(usage::show(&access, admin::endpoint)),
+        Action::Limits(command) => Ok(usage::run_limits(&command, admin::endpoint)),
+        Action::Clients(arguments) => Ok(clients::run(&arguments, admin::endpoint)),
+        Action::Logins(command) => on_one_thread(logins::run(&command))?.map(|()| ExitCode::SUCCESS),
         Action::Context(command) => context::run(&command).map(|()| ExitCode::SUCCESS),
         Action::Policy(command) => Ok(policy::run(&command, admin::endpoint)),
         Action::DeadLetters(command) => Ok(policy::run_dead_letters(&command, admin::endpoint)),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use futures_util::future::join_all;
+use rivermark_cluster::logins::LoginRole;
 use rivermark_cluster::{Command, Departure, GoalChange, Node, NodeState, Shard, Topology, prefer_leader};
 use rivermark_config::{InitialNode, Role};
 use rivermark_control::health::status::LocalNodeInfo;
@@ -24,7 +25,7 @@ use rivermark_types::{NodeId, ShardId, Slot, UnixMillis};
 use tokio::time::{Instant, sleep};
 
 use self::goal::GoalRunner;
-use self::rpc::{POLL_INTERVAL, operator, status, try_connecting};
+use self::rpc::{Needs, POLL_INTERVAL, operator, status, try_connecting};
 use self::split::Requester;
 use crate::admin::{RESPONSE_TIMEOUT, ask, endpoint};
 use crate::args::{OperateArguments, OperateTarget, WaitFor};
@@ -37,7 +38,11 @@ const RETRY_FOR: Duration = Duration::from_secs(15);
 /// # Errors
 /// The cluster cannot be reached or refuses, or the change takes longer than the caller wants to wait.
 pub async fn run(arguments: &OperateArguments) -> anyhow::Result<()> {
-    Operation::open(arguments.target()).await?.perform(arguments).await
+    let needs = match arguments {
+        OperateArguments::Recover { .. } => Needs::Secret,
+        _ => Needs::Role(LoginRole::Operator),
+    };
+    Operation::open(arguments.target(), needs).await?.perform(arguments).await
 }
 
 /// Finishes the upgrade of a cluster that an earlier release has left. Returns false if there was none to finish.
@@ -49,7 +54,7 @@ pub async fn finish_upgrade_if_needed(connection: &ConnectionArguments) -> anyho
     if status(&client).await?.cluster_version >= Some(PROTOCOL_VERSION) {
         return Ok(false);
     }
-    let operator = operator(&client, connection).await?;
+    let operator = operator(&client, connection, Needs::Role(LoginRole::Operator)).await?;
     Operation { operator, client, wait_max: SHARDS_UPGRADED_WITHIN }.raise_version().await?;
     Ok(true)
 }
@@ -62,9 +67,9 @@ struct Operation {
 
 impl Operation {
     /// Asks the given node about the cluster.
-    async fn open(target: &OperateTarget) -> anyhow::Result<Self> {
+    async fn open(target: &OperateTarget, needs: Needs) -> anyhow::Result<Self> {
         let client = Client::open(&target.connection, endpoint).await?;
-        let operator = operator(&client, &target.connection).await?;
+        let operator = operator(&client, &target.connection, needs).await?;
         Ok(Self { operator, client, wait_max: target.wait_max() })
     }
 

@@ -18,6 +18,7 @@ pub(crate) mod routers;
 pub(crate) mod serving;
 pub mod shard_changes;
 mod shard_status;
+pub(crate) mod sharing;
 pub mod standby;
 pub mod status;
 pub mod usage;

@@ -92,10 +92,11 @@ impl Node {
         let sentinel = Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0));
         let spools = Arc::new(SpoolSpace::new(fs, config.data_dir.clone()));
         let disk = Arc::new(DiskLimit::new(Arc::clone(&config), Arc::clone(&spools)));
+        let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));
         let health_monitor = Arc::new(HealthMonitor::new(
             Arc::clone(&config),
             Arc::clone(&cluster),
-            Arc::clone(&clients),
+            (Arc::clone(&clients), Arc::clone(&access)),
             Arc::clone(&telemetry),
             certificates.clone(),
             ClientHints::new(
@@ -107,7 +108,6 @@ impl Node {
             ),
             Arc::clone(&disk),
         ));
-        let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));
 
         let scanner = Arc::new(StatsScanner::new(
             Arc::clone(&cluster),
@@ -137,6 +137,7 @@ impl Node {
             lifetime: Arc::clone(&lifetime),
             memory: Arc::clone(&memory),
             disk: Arc::clone(&disk),
+            database_limits: Default::default(),
             pubsub: Arc::clone(&pubsub),
             scripts: KnownScripts::new(Arc::clone(&cluster), &shards),
             spools,

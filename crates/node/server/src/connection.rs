@@ -30,6 +30,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use rivermark_cluster::Topology;
+use rivermark_commands::limit::Limit;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::{Authentication, Frame, Output, ReplyError, RequestDecoder};
 use rivermark_raft::mutants::{self, Mutant};
@@ -359,7 +360,8 @@ impl Connection {
 
     fn idle_deadline(&self) -> Option<Instant> {
         let max = Duration::from_secs(self.node.config.timeout.get());
-        let is_waiting = !self.in_flight.is_empty() || self.state.subscriber.is_some();
+        let is_waiting =
+            !self.in_flight.is_empty() || self.state.subscriber.is_some() || self.state.is_delayed();
         (!max.is_zero() && !is_waiting).then(|| self.last_active + max)
     }
 
@@ -456,6 +458,9 @@ impl Connection {
         if pause.is_some() && (has_begun || dispatched.begins_pause()) {
             pause = None;
         }
+        if pause.is_none() {
+            pause = self.delay();
+        }
         if pause.is_none() && !skips_writes {
             self.share_commit(&mut dispatched);
         }
@@ -506,6 +511,15 @@ impl Connection {
         if self.state.quit {
             self.pipeline.observe(Event::End(CloseMode::Drain));
         }
+    }
+
+    /// The wait for the request's turn, if its user is over a limit.
+    #[inline]
+    fn delay(&mut self) -> Option<BoxFuture<'static, ()>> {
+        let (limit, wait) = self.state.share.as_mut()?.delay()?;
+        let cause = if limit == Limit::ScriptShare { Cause::ScriptShare } else { Cause::WriteRate };
+        self.node.telemetry.refusals.record(&Refusal::new(cause, self.state.account.name()), "");
+        Some(wait)
     }
 
     fn expect_reply(&mut self, shard: ShardId, command: &Command) {
@@ -929,7 +943,7 @@ impl Connection {
         let waits_to = |what: fn(Interest) -> bool| interest.is_some_and(what);
         let io_stats = &self.client.io_stats;
         io_stats.set_interest(waits_to(Interest::is_readable), waits_to(Interest::is_writable));
-        let is_waiting = !self.in_flight.is_empty() || self.gate.is_some();
+        let is_waiting = !self.in_flight.is_empty() || (self.gate.is_some() && !self.state.is_delayed());
         let is_nodes_turn = is_waiting && !self.has_node_command && self.is_written();
         io_stats.set_awaited_answer(is_nodes_turn.then_some(self.answers + 1));
         let bytes = self.output.len();
@@ -942,6 +956,7 @@ impl Connection {
         if !std::mem::take(&mut self.is_state_dirty) {
             return;
         }
+        self.state.publish_usage();
         let queue = self.state.transaction.as_ref();
         self.client.update_info(|info| {
             info.queued = queue.map_or(-1, |queue| queue.commands.len() as i64);
@@ -996,6 +1011,7 @@ impl Connection {
             }
         }
         self.state.subscriber.take_if(|subscriber| subscriber.subscriptions.is_empty());
+        self.state.publish_usage();
         self.count_output();
     }
 }

@@ -1,7 +1,9 @@
 //! The services that the commands of clients use. `rivermark_control` creates them.
 
 mod client_limits;
+pub mod database_limits;
 pub mod disk_limit;
+mod limits;
 mod long_waits;
 pub mod memory_limit;
 mod retained_memory;
@@ -13,6 +15,7 @@ use rivermark_config::Config;
 use rivermark_protocol::ReplyError;
 use tokio_util::task::TaskTracker;
 
+use self::database_limits::DatabaseLimits;
 use self::disk_limit::DiskLimit;
 use self::memory_limit::MemoryLimit;
 use self::saves::Saves;
@@ -40,6 +43,7 @@ pub struct Node {
     pub lifetime: Arc<ShutdownSignals>,
     pub memory: Arc<MemoryLimit>,
     pub disk: Arc<DiskLimit>,
+    pub database_limits: DatabaseLimits,
     pub spools: Arc<SpoolSpace>,
     pub saves: Arc<Saves>,
     pub sentinel: Arc<Sentinel>,
@@ -69,6 +73,7 @@ impl Node {
         ));
         services.spawn(Arc::clone(memory).run(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
         services.spawn(client_limits::enforce(Arc::clone(self)));
+        services.spawn(limits::run(Arc::clone(self)));
         services.spawn(long_waits::record(Arc::clone(self)));
         services.spawn(Arc::clone(&self.disk).run(
             Arc::clone(cluster),

@@ -1,5 +1,7 @@
 //! The RPC port: Raft's calls from other nodes, and the links to the shards that this node leads.
 
+mod logins;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,14 +9,16 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt, stream};
+use rivermark_cluster::Topology;
 use rivermark_mux as mux;
 use rivermark_mux::{Connection, Silence};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::server::Router;
 
+use self::logins::LoginServer;
 use crate::process::socket::AnyListener;
 use crate::security::secret::ClusterSecret;
 use crate::security::tls::{Certificates, Handshakes, perform};
@@ -50,6 +54,8 @@ pub struct PeerPort {
     pub certificates: Option<Arc<Certificates>>,
     /// With a secret, only nodes that know it are accepted.
     pub secret: Option<Arc<ClusterSecret>>,
+    /// It has the named logins, which need neither.
+    pub topology: watch::Receiver<Arc<Topology>>,
     /// See [`rivermark_raft::Dialer::detects_stalls`].
     pub detects_stalls: bool,
 }
@@ -62,13 +68,23 @@ impl PeerPort {
 }
 
 async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationToken) {
+    let logins = Arc::new(LoginServer {
+        routes: port.grpc.clone(),
+        topology: port.topology,
+        certificates: port.certificates.clone(),
+        closing: closing.clone(),
+        refusals: Default::default(),
+    });
     let router = router(port.grpc, port.detects_stalls);
     // The server outlives the stream of connections, which ends at `closing`.
     let mux = mux::Server::new(port.mux, Silence::Closes);
     let PeerPort { certificates, secret, telemetry, .. } = port;
     let mut incoming = match certificates.filter(|certificates| certificates.for_nodes().is_some()) {
-        Some(certificates) => tls_incoming(telemetry, listener, certificates, closing.clone()).boxed(),
-        None => incoming(listener).boxed(),
+        Some(certificates) => {
+            tls_incoming(telemetry, listener, certificates, logins, closing.clone()).boxed()
+        }
+        None if secret.is_some() => incoming(listener, logins, AUTHENTICATIONS_MAX).boxed(),
+        None => incoming(listener, logins, usize::MAX).boxed(),
     };
     if let Some(secret) = secret {
         incoming = authenticated(incoming, secret).boxed();
@@ -106,15 +122,25 @@ fn router(routes: Routes, detects_stalls: bool) -> Router {
         .add_routes(routes)
 }
 
-fn incoming(listener: AnyListener) -> impl Stream<Item = Accepted> {
-    stream::unfold(listener, async |listener| {
+/// The connections that are not those of logins. Up to `undecided_max` may be waiting for their first bytes.
+fn incoming(
+    listener: AnyListener,
+    logins: Arc<LoginServer>,
+    undecided_max: usize,
+) -> impl Stream<Item = Accepted> {
+    let accepted = stream::unfold(listener, async |listener| {
         loop {
             match listener.accept().await {
-                Ok((stream, peer)) => return Some(((Box::new(stream) as Connection, Some(peer)), listener)),
+                Ok(accepted) => return Some((accepted, listener)),
                 Err(error) => pause(&error).await,
             }
         }
-    })
+    });
+    let others = accepted.map(move |(stream, peer)| {
+        let logins = Arc::clone(&logins);
+        async move { Some((logins.intercept(Box::new(stream), peer).await?, Some(peer))) }
+    });
+    others.buffer_unordered(undecided_max).filter_map(std::future::ready)
 }
 
 /// Yields the connections that authenticate with the secret. The handshakes run concurrently.
@@ -139,6 +165,7 @@ fn tls_incoming(
     telemetry: Arc<Telemetry>,
     listener: AnyListener,
     certificates: Arc<Certificates>,
+    logins: Arc<LoginServer>,
     closing: CancellationToken,
 ) -> impl Stream<Item = Accepted> {
     let (done, incoming) = mpsc::channel(CONNECTIONS_WAITING);
@@ -160,7 +187,9 @@ fn tls_incoming(
             let Some(config) = certificates.for_nodes() else { return };
             let telemetry = Arc::clone(&telemetry);
             let done = done.clone();
+            let logins = Arc::clone(&logins);
             tokio::spawn(async move {
+                let Some(stream) = logins.intercept(Box::new(stream), peer).await else { return };
                 match perform(permit, stream, peer, config).await {
                     // If the receiver is gone, the node is stopping.
                     Some(stream) => drop(done.send((Box::new(stream) as Connection, Some(peer))).await),

@@ -3,6 +3,7 @@
 pub(crate) mod colocation;
 pub(crate) mod durations;
 pub mod latency;
+pub mod limit_uses;
 pub mod rates;
 pub mod refusals;
 pub(crate) mod slot_load;
@@ -21,6 +22,7 @@ use crate::clients::monitors::Monitors;
 use crate::process::clock::unix_time;
 use crate::telemetry::colocation::Colocation;
 use crate::telemetry::latency::{LatencyEvent, LatencyMonitor};
+use crate::telemetry::limit_uses::LimitUses;
 use crate::telemetry::rates::Rates;
 use crate::telemetry::refusals::Refusals;
 use crate::telemetry::slot_load::SlotLoad;
@@ -36,6 +38,7 @@ pub struct Telemetry {
     pub slot_load: SlotLoad,
     pub colocation: Colocation,
     pub refusals: Refusals,
+    pub limit_uses: LimitUses,
     /// How often a pipeline has waited for a commit that `pipeline-order relaxed` would spare it, since this was last taken.
     avoidable_waits: AtomicU64,
     /// How often a pipeline or a transaction has waited for one shard after another, since this was last taken.
@@ -55,6 +58,7 @@ impl Telemetry {
             slot_load: SlotLoad::default(),
             colocation: Colocation::default(),
             refusals: Refusals::default(),
+            limit_uses: LimitUses::default(),
             avoidable_waits: AtomicU64::default(),
             cross_shard_waits: AtomicU64::default(),
             monitors: Arc::default(),

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-/// The user of calls on the RPC port, where callers have the cluster's secret or a node's certificate instead of a name. No ACL user
-/// can have a name with a space.
+/// The user of calls on the RPC port that are made with the cluster's secret or a node's certificate. No ACL user can have a name
+/// with a space.
 const OPERATOR: &str = "cluster operator";
 const WORD_BYTES_MAX: usize = 256;
 const WORDS_MAX: usize = 64;
@@ -37,8 +37,14 @@ impl AuditEvent {
     }
 
     /// For a call on the RPC port.
-    pub fn of_operator(address: Option<SocketAddr>, action: &'static str, subject: &str) -> Self {
-        Self::new(OPERATOR.as_bytes(), address, action, subject.as_bytes())
+    pub fn of_operator(
+        login: Option<&str>,
+        address: Option<SocketAddr>,
+        action: &'static str,
+        subject: &str,
+    ) -> Self {
+        let user = login.map_or_else(|| OPERATOR.to_owned(), |name| format!("login {name}"));
+        Self::new(user.as_bytes(), address, action, subject.as_bytes())
     }
 
     pub fn in_database(mut self, db: u8) -> Self {

@@ -20,6 +20,10 @@ impl<S> Prefixed<S> {
     pub fn new(prefix: Vec<u8>, stream: S) -> Self {
         Self { prefix, stream, peer: None }
     }
+
+    pub fn with_peer(self, peer: SocketAddr) -> Self {
+        Self { peer: Some(peer), ..self }
+    }
 }
 
 impl<S> Connected for Prefixed<S> {

@@ -48,6 +48,7 @@ pub use crate::node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_B
 pub use crate::node::recovery::assessment::{RecoveryPlan, RecoveryRefusal};
 pub use crate::node::repair::comparison::Comparison;
 pub use crate::node::repair::damage::ScrubCounters;
+pub use crate::node::rpc::guest::{Caller, Guest};
 pub use crate::node::session_seed::SESSION_SEED_FREE_BITS;
 pub use crate::node::version::{ROUTERS_KNOWN_AFTER, check_upgrade_window};
 pub use crate::replica::Replica;
@@ -63,3 +64,4 @@ pub use crate::replica::status::{FollowerStatus, RaftRole, ReplicaStatus};
 pub use crate::timing::Timing;
 pub use crate::transport::Peers;
 pub use crate::transport::dialer::{Dialer, TcpDialer};
+pub use crate::transport::severable::severable;

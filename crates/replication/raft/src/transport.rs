@@ -103,7 +103,7 @@ impl Peers {
     }
 
     /// Returns a new channel to an address that never uses a relay. The peer has to authenticate as the host of `name`.
-    pub(crate) fn direct_channel(&self, address: &str, name: &str) -> Option<Channel> {
+    pub fn direct_channel(&self, address: &str, name: &str) -> Option<Channel> {
         Some(self.direct(&Endpoint::from_shared(format!("http://{address}")).ok()?, address, name))
     }
 

@@ -159,6 +159,8 @@ pub enum Mutant {
     HideLosses,
     /// A node that has exceeded `maxmemory` does not notice that data is deleted.
     StayOutOfMemory,
+    /// Leaders do not tell their shards the limits of databases.
+    IgnoreDatabaseLimits,
     /// A connection stops reading from a client that reads only after its last write.
     WaitForSendingClient,
     /// The replies of slow readers stay in memory, and hold up the large replies of others.

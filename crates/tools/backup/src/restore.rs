@@ -177,6 +177,9 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
             .await
             .context(unfinished)?;
     }
+    if selection.includes_metadata(mode) {
+        restore_limits(&remote, &latest.topology).await.context(unfinished)?;
+    }
     remote.propose(&Command::EndRestore(mode.restore_id(selection_id))).await.context(unfinished)?;
     let metadata = if selection.includes_metadata(mode) {
         users_and_settings(&latest.topology)
@@ -408,10 +411,11 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
     }
     let of_users = saved.users().iter().map(|(_, record)| record.user.version());
     let of_policies = saved.default_policies().iter().map(|policy| policy.version());
-    let needed = of_users.chain(of_policies).max().unwrap_or(0);
+    let of_limits = saved.limits().iter().map(|_| versions::LIMITS);
+    let needed = of_users.chain(of_policies).chain(of_limits).max().unwrap_or(0);
     ensure!(
         needed <= remote.topology.version(),
-        "the backup's users or default policies need cluster version {needed}. Upgrade all nodes, run `rivermark cluster \
+        "the backup's users, limits or default policies need cluster version {needed}. Upgrade all nodes, run `rivermark cluster \
          finish-upgrade`, and restore again"
     );
     if !saved.libraries().is_empty() {
@@ -439,6 +443,14 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
         remote
             .propose(&Command::SetUser(SetUser { name: name.clone(), replaces, user: record.user.clone() }))
             .await?;
+    }
+    Ok(())
+}
+
+/// Limits come last, because a database may have held more than its limit.
+async fn restore_limits(remote: &RemoteCluster, saved: &Topology) -> anyhow::Result<()> {
+    for limits in saved.limits() {
+        remote.propose(&Command::SetLimits(limits.clone())).await?;
     }
     Ok(())
 }

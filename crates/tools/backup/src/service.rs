@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use rivermark_audit::AuditEvent;
 use rivermark_cluster::archive::{ArchiveChange, ArchiveProgress, ArchiveState};
 use rivermark_cluster::{self as metadata, Topology};
 use rivermark_commands::codec::WireValue;
@@ -14,6 +13,7 @@ use rivermark_commands::command::{Load, Merge, MergeRefusal, MergeResult};
 use rivermark_commands::point::PointError;
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
+use rivermark_raft::Caller;
 use rivermark_raft::RaftNode;
 use rivermark_raft::check_upgrade_window;
 use rivermark_standby::messages::{self, PointRequest};
@@ -126,7 +126,7 @@ impl Backup for Service {
     }
 
     async fn export(&self, request: Request<Streaming<wire::ExportRequest>>) -> Reply<Self::ExportStream> {
-        let address = request.remote_addr();
+        let caller = Caller::of(&request);
         let mut requests = request.into_inner();
         let first = requests
             .message()
@@ -138,7 +138,7 @@ impl Backup for Service {
         let raft = Arc::clone(&self.raft);
         let shards = Arc::clone(&self.shards);
         let mut export = Export { raft: Arc::clone(&raft), shard, requests, out: out.clone() };
-        let event = AuditEvent::of_operator(address, "backup read", &format!("shard {shard}"));
+        let event = caller.audit("backup read", &format!("shard {shard}"));
         tokio::spawn(async move {
             let serve = async {
                 let point = if first.point == 0 {
@@ -220,11 +220,10 @@ impl Backup for Service {
     }
 
     async fn merge(&self, request: Request<wire::MergeRequest>) -> Reply<wire::MergeResponse> {
-        let address = request.remote_addr();
+        let caller = Caller::of(&request);
         let merges = self.accept_merges(request)?;
         let is_dry_run = merges.iter().all(|merge| merge.mode.is_dry_run());
-        let event =
-            AuditEvent::of_operator(address, "restore merge", if is_dry_run { "dry run" } else { "" });
+        let event = caller.audit("restore merge", if is_dry_run { "dry run" } else { "" });
         let event = event.with_details(merges.iter().map(|merge| &merge.to.name()[..]));
         let outcomes = self.propose(merges.into_iter().map(|merge| Command::Merge(merge.into()))).await;
         event.finish(outcomes.as_ref().err().map(Status::message));
@@ -280,7 +279,7 @@ impl Backup for Service {
         &self,
         request: Request<wire::ArchiveReport>,
     ) -> Reply<wire::ArchiveReportResponse> {
-        let address = request.remote_addr();
+        let caller = Caller::of(&request);
         let report = request.into_inner();
         self.check_cluster(&report.cluster)?;
         // An archiver that runs must be able to report why it stores nothing.
@@ -289,7 +288,7 @@ impl Backup for Service {
         }
         let action =
             if report.is_first { Some("archive begin") } else { report.is_last.then_some("archive end") };
-        let event = action.map(|action| AuditEvent::of_operator(address, action, &report.location));
+        let event = action.map(|action| caller.audit(action, &report.location));
         let state = ArchiveState {
             inventory: report.inventory.map(inventory_from_wire),
             unchecked_ms: report.unchecked_ms,
@@ -415,6 +414,13 @@ fn held(outcome: &Outcome) -> Result<i64, Status> {
         Outcome::Rejected(Rejection::KeyExists | Rejection::PayloadInvalid) => Ok(-1),
         Outcome::Rejected(Rejection::OutOfMemory) => {
             Err(Status::resource_exhausted("a node has reached `maxmemory`: raise it"))
+        }
+        Outcome::Rejected(Rejection::DatabaseFull(database, limit)) => {
+            Err(Status::resource_exhausted(format!(
+                "database {} has reached its {} limit: raise it with `rivermark limits set`",
+                database.get(),
+                limit.name()
+            )))
         }
         Outcome::Rejected(Rejection::MemoryShort) => Err(Status::resource_exhausted(
             "a node's machine or container is low on memory: give it more memory",

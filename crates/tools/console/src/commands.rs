@@ -6,7 +6,7 @@ use rivermark_output::human;
 
 use crate::backend::User;
 
-const ALLOWED: [&str; 14] = [
+const ALLOWED: [&str; 16] = [
     "XADD",
     "XREADGROUP",
     "XACK",
@@ -19,6 +19,8 @@ const ALLOWED: [&str; 14] = [
     "XGROUP DELCONSUMER",
     "ACL SETUSER",
     "ACL DELUSER",
+    "CLIENT KILL",
+    "XLIMIT SET",
     "XSTANDBY INFO",
     "XSTANDBY PROMOTE",
 ];

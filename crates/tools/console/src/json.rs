@@ -10,6 +10,7 @@ use rivermark_inspect::policy::{DeadLettersRequest, PolicyChange, PolicyTarget, 
 use rivermark_inspect::question::{ChannelsRequest, DefaultPoliciesRequest, PolicyRequest, UsersRequest};
 use rivermark_inspect::queues::QueuesRequest;
 use rivermark_inspect::search::SearchRequest;
+use rivermark_inspect::usage::UsageRequest;
 use rivermark_inspect::{
     EntriesRequest, ErrorBody, Failure, GroupColumn, ListRequest, Parameters, SeriesRequest, StreamColumn,
 };
@@ -72,6 +73,10 @@ pub async fn answer(
                 Json(user?.ask(ChannelsRequest { pattern: query.text("match") }).await?).into_response()
             }
             "users" => Json(user?.ask(UsersRequest).await?).into_response(),
+            "usage" => {
+                query.only(&[])?;
+                Json(user?.ask(UsageRequest).await?).into_response()
+            }
             "search" => Json(user?.ask(SearchRequest::parse(query)?).await?).into_response(),
             "clients" => Json(user?.ask(ClientsRequest::parse(query)?).await?).into_response(),
             _ => return Err(Failure::Missing(format!("there is no route /v1/{route}"))),

@@ -21,7 +21,7 @@ use crate::origin::Origin;
 use crate::ticket::{Signer, Ticket};
 use crate::views::{
     channels, clients, cluster, dead_letters, defaults, delayed, entry, frame, functions, group, keys, lists,
-    logs, policy, queue, queues, search, stream,
+    logs, policy, queue, queues, search, stream, usage,
 };
 
 const FORM_BYTES_MAX: usize = 4_000_000;
@@ -157,6 +157,7 @@ impl BrowserRequest<'_> {
             "letters" => dead_letters::page(&self.context()?).await?,
             "functions" => functions::page(&self.context()?)?,
             "policies" => defaults::page(&self.context()?).await?,
+            "usage" => usage::page(&self.context()?).await?,
             "users" => logs::users(&self.context()?).await?,
             "value" => {
                 let (file, value) = entry::download(&self.context()?).await?;

@@ -114,7 +114,7 @@ pub struct ImportArguments {
     /// Save what only the target has, make it an equal standby, and exit. For failing back, and after a loss at the source
     #[arg(long, help_heading = "Standby", requires = "standby")]
     pub(crate) resync: bool,
-    /// Also copy users, and delete those that only the standby has. The user of --to stays as it is
+    /// Also copy users and limits, and delete those that only the standby has. The user of --to stays as it is
     #[arg(long, help_heading = "Standby", requires = "standby")]
     pub(crate) users: bool,
     /// Also copy default policies, and delete those that only the standby has

@@ -81,6 +81,9 @@ impl ClientColumn {
 pub struct ClientsRequest {
     /// Text that the address, name, user, library or last command contains, in any case.
     pub contains: Option<Text>,
+    /// Left out if it is `None`, because nodes of earlier releases do not know it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Text>,
     pub node: Option<u64>,
     pub id: Option<u64>,
     /// Only blocked connections.
@@ -111,13 +114,14 @@ impl ClientsRequest {
     /// # Errors
     /// A parameter is unknown or has an invalid value.
     pub fn parse(given: &Parameters) -> Result<Self, String> {
-        given.only(&["contains", "node", "id", "blocked", "sort", "reverse", "offset", "limit"])?;
+        given.only(&["contains", "user", "node", "id", "blocked", "sort", "reverse", "offset", "limit"])?;
         let number =
             |name| given.number(name, 0..=usize::MAX).map(|number| number.map(|number| number as u64));
         let column = |word: String| choose("column", &word, &ClientColumn::ALL, ClientColumn::name);
         let limit = given.number("limit", 0..=CLIENT_ROWS_MAX)?.unwrap_or(LIMIT_DEFAULT);
         Ok(Self {
             contains: given.text("contains").map(|text| Text::of(text.0.trim_ascii())),
+            user: given.text("user"),
             node: number("node")?,
             id: number("id")?,
             blocked: given.flag("blocked")?,
@@ -157,6 +161,7 @@ impl ClientsRequest {
         let texts = [row.address.as_bytes(), &row.name.0, &row.user.0, &library, command.as_bytes()];
         let contains = |wanted: &Text| texts.iter().any(|text| find_text(text, &wanted.0).is_some());
         self.id.is_none_or(|id| id == row.id)
+            && self.user.as_ref().is_none_or(|user| *user == row.user)
             && (row.is_blocked || !self.blocked)
             && self.contains.as_ref().is_none_or(contains)
     }

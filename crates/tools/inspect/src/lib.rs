@@ -16,6 +16,7 @@ pub mod queues;
 pub mod search;
 pub mod select;
 pub mod status;
+pub mod usage;
 
 mod account;
 mod backlog;

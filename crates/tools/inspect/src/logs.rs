@@ -20,6 +20,9 @@ pub struct SlowCommand {
     pub micros: u64,
     pub words: Vec<Text>,
     pub client: String,
+    /// Empty from a node of an earlier release.
+    #[serde(default)]
+    pub user: Text,
     /// How many more commands of the same pipeline were slow.
     pub others: u64,
     /// The SHA1 of the script that it calls.

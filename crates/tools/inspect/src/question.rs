@@ -18,6 +18,7 @@ use crate::row::{GroupRow, Listing, StreamRow};
 use crate::search::{SearchRequest, SearchResults};
 use crate::series::{Series, SeriesRequest};
 use crate::text::{Id, Text};
+use crate::usage::{Usage, UsageRequest};
 
 pub trait Question {
     type Answer;
@@ -66,6 +67,7 @@ questions! {
     /// The answer has each node's id, and its logs if it has responded.
     Logs(LogsRequest) -> Vec<(u64, Option<NodeLogs>)>;
     Users(UsersRequest) -> Vec<UserRow>;
+    Usage(UsageRequest) -> Usage;
 }
 
 /// The ids that XPENDING lists with these arguments.

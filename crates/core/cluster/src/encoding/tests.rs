@@ -332,7 +332,7 @@ fn every_command_and_setting_belongs_to_a_version() {
         &[28, 29, 30],
         &[31, 32, 33, 34, 35, 36, 37, 38],
         &[39],
-        &[40],
+        &[40, 41, 42, 43],
     ];
     assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
     assert_eq!(Setting::ALL.map(|setting| setting.version(1)), [1, 1, 1, 1, 1, 3, 9, 11]);

@@ -127,6 +127,7 @@ wire_enum! {
         77 => SourceMissing,
         78 => Postponed,
         79 => ScriptUsesOtherShard(keys),
+        80 => DatabaseFull(database, limit),
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

@@ -1,8 +1,9 @@
 //! Updates of a shard's slots and memory limit. They go through the log, so all replicas refuse the same commands.
 
-use rivermark_types::Slot;
+use rivermark_types::{Slot, versions};
 
 use crate::codec::wire_enum;
+use crate::limit::DatabaseBound;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bound {
@@ -15,8 +16,16 @@ pub enum Bound {
     HoldMs(u64),
     /// A hold for a host that is low on disk space. Needs `versions::HISTORY`.
     DiskHoldMs(u64),
+    /// While a database stores more than one of these allows, commands that need memory in it are refused.
+    Databases(Vec<DatabaseBound>),
+}
+
+impl Bound {
+    pub(super) fn version(&self) -> u32 {
+        if matches!(self, Self::Databases(_)) { versions::LIMITS } else { versions::BOUNDS }
+    }
 }
 
 wire_enum! {
-    Bound { 1 => Slots(ranges), 2 => Bytes(max), 3 => HoldMs(ms), 4 => DiskHoldMs(ms) }
+    Bound { 1 => Slots(ranges), 2 => Bytes(max), 3 => HoldMs(ms), 4 => DiskHoldMs(ms), 5 => Databases(bounds) }
 }

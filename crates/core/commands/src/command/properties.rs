@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
-    ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, LOGGED_MESSAGES, LONG_SCRIPTS, MACHINE_VERSION,
-    ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
+    ACCOUNTS, BACKUPS, FIRST, HISTORY, LOGGED_MESSAGES, LONG_SCRIPTS, MACHINE_VERSION, ORDERED_OUTBOX,
+    OUTBOX, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -18,6 +18,7 @@ use super::{
     OutboxCommand, QueueCommand, ReadProgress, SetWrite, Slice, SortedSetWrite, Step, Transaction,
     ValueWrite, XAutoClaim, XReadGroup,
 };
+use crate::limit::FullDatabase;
 use crate::query::ReplySize;
 use crate::request_keys::Reach::{Database, Named, Steps};
 use crate::request_keys::RequestKeys::Keyless;
@@ -137,7 +138,7 @@ impl Command {
                 Removal(Slice::Flush { database: *database, from: KeyPosition::START }), NO_DATA;
             Self::FlushAll => Keyless, Database(None), Everywhere, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::Configure(_) => Keyless, Named, Everywhere, FIRST, ALLOW_OOM, Exempt, Whole, NO_DATA;
-            Self::Bound(_) => Keyless, Named, Everywhere, BOUNDS, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Bound(it) => Keyless, Named, Everywhere, it.version(), ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Version(_) => Keyless, Named, Everywhere, MACHINE_VERSION, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Refused(..) => Keyless, Named, Everywhere, HISTORY, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::Amend(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole, NO_DATA;
@@ -155,6 +156,29 @@ impl Command {
                 it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole, it.steps.iter().any(Step::returns_data);
             Self::Outbox(it) =>
                 it.keys(), it.reach(), Shard(it.shard()), it.version(), it.needs_memory(), it.fence(), Whole, DATA;
+        }
+    }
+
+    /// Whether it is refused while this database is at a limit.
+    pub fn grows(&self, full: FullDatabase) -> bool {
+        let grows = |part: &Transaction| part.commands().any(|command| command.grows(full));
+        match self {
+            Self::Transaction(transaction) => grows(transaction),
+            Self::Copy(copy) => copy.to.database() == full.database,
+            Self::Outbox(command) => match &**command {
+                OutboxCommand::Post { own, others, .. } => {
+                    grows(own)
+                        || others
+                            .iter()
+                            .flat_map(|(_, part)| Transaction::unpack(part))
+                            .any(|part| grows(&part))
+                }
+                OutboxCommand::BeginMove { moved, .. } | OutboxCommand::PostStream(_, moved) => {
+                    moved.kind == MoveKind::Copy && moved.to.database() == full.database
+                }
+                _ => false,
+            },
+            _ => self.needs_memory() && self.keys().any(|key| full.refuses_growth_of(key)),
         }
     }
 

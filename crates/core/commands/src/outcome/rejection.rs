@@ -1,9 +1,10 @@
 //! The refusals among the outcomes.
 
 use bytes::Bytes;
-use rivermark_types::{EntryId, GroupName, ShardId, StreamKey};
+use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, StreamKey};
 
 use crate::command::MessageId;
+use crate::limit::Limit;
 use crate::script::ScriptLimit;
 
 /// Why a command was refused. The protocol crate has the wording.
@@ -53,6 +54,8 @@ pub enum Rejection {
     ForeignSlot,
     /// The shard stores more than `maxmemory` allows.
     OutOfMemory,
+    /// The database stores more than this limit allows.
+    DatabaseFull(DatabaseIndex, Limit),
     /// A replica's host is low on memory.
     MemoryShort,
     /// This move has reserved a key that the request accesses. The router retries when the stream has arrived.
@@ -157,6 +160,7 @@ impl Rejection {
         match self {
             Self::OutboxFull(..)
             | Self::OutOfMemory
+            | Self::DatabaseFull(..)
             | Self::MemoryShort
             | Self::DiskShort
             | Self::NoDiskSpace { .. }

@@ -16,8 +16,8 @@ use crate::resp::{Frame, Protocol};
 
 pub use acl::{AclCommand, UserChange};
 pub use node::{
-    ClusterCommand, DebugCommand, DiskDelay, LatencyCommand, MemoryCommand, NodeCommand, PubSubCommand,
-    QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, StandbyRequest, WaitReplicas,
+    ClusterCommand, DebugCommand, DiskDelay, LatencyCommand, LimitCommand, MemoryCommand, NodeCommand,
+    PubSubCommand, QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, StandbyRequest, WaitReplicas,
 };
 pub use rivermark_commands::script::Publish;
 pub use script::{Code, ScriptCommand, ScriptRequest};

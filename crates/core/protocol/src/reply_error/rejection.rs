@@ -41,6 +41,9 @@ impl From<&Rejection> for ReplyError {
                 Self::NoDiskSpace(text(&bytes.div_ceil(1 << 20)), text(node))
             }
             Rejection::EntriesDamaged(first, last) => Self::EntriesDamaged(text(first), text(last)),
+            Rejection::DatabaseFull(database, limit) => {
+                Self::DatabaseFull(text(&database.get()), limit.name().into())
+            }
             Rejection::OutOfMemory => Self::OutOfMemory,
             Rejection::Reserved(message) => Self::KeyReserved(text(&message.shard_pair.from)),
             Rejection::Resharded => Self::Resharded,

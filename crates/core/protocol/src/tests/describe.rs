@@ -124,6 +124,10 @@ fn only_newer_commands_are_missing_from_the_fixture() {
             "client|setinfo",
             "cluster|myshardid",
             "waitaof",
+            "xlimit",
+            "xlimit|help",
+            "xlimit|list",
+            "xlimit|set",
             "delex"
         ]
     );

@@ -29,7 +29,6 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ASK ",
     "MOVED ",
     "DENIED ",
-    "ERR max number of clients",
     "ERR This node holds no replicas",
     "ERR The server is running without a config file",
     "ERR Rewriting config file",

@@ -65,6 +65,7 @@ fn detach(change: &mut Change<'_>, id: u64, kept: &[(Slot, Slot)]) -> BlobResult
     // The memory limit moves with the keys, so that each shard keeps its free memory until the limits are set again.
     change.bounds.bytes_max =
         change.bounds.bytes_max.map(|max| max.saturating_sub(image.counted_bytes(change.version.0) as u64));
+    change.bounds.adjust_databases(&image.keyspace, u64::saturating_sub);
     change.migration.image = Some(Arc::new(image));
     Ok(())
 }
@@ -102,6 +103,7 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
     change.cross_shard.move_balance ^= head.move_balance;
     change.bounds.bytes_max =
         change.bounds.bytes_max.map(|max| max.saturating_add(image.counted_bytes(change.version.0) as u64));
+    change.bounds.adjust_databases(&image.keyspace, u64::saturating_add);
     change.keyspace.discard(image.counted_bytes(change.version.0), image);
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::stream::trim::Trimmer;
 /// Adds an entry, then trims, which may remove the new entry itself (`MAXLEN 0`).
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
     let version = change.version();
-    let copy_limits = change.copy_limits();
+    let copy_limits = change.copy_limits(command.key.database());
     let guards_imports = change.guards_imports();
     let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
     let Change {

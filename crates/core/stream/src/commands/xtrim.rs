@@ -127,7 +127,7 @@ fn trim_with(
     let trimmer = Trimmer {
         trim: &command.trim,
         version,
-        copy_limits: change.copy_limits(),
+        copy_limits: change.copy_limits(command.key.database()),
         guards_imports: change.guards_imports(),
         settings,
         context,

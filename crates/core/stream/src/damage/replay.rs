@@ -2,7 +2,7 @@
 //! comes out differently must stay within the damaged streams.
 //!
 //! Dead letters do not: they take the numbers of outbox messages, to which later log entries and the receivers refer. Nor do the
-//! versions of keys, which one counter issues and which a later WATCH has recorded, nor the memory that `maxmemory` has gone by.
+//! versions of keys, which one counter issues and which a later WATCH has recorded, nor the memory that a limit has gone by.
 
 use bytes::Bytes;
 use rivermark_commands::command::{Acknowledgement, Amend, Bound, QueueCommand, Step};
@@ -20,6 +20,7 @@ pub(crate) fn is_safe_to_replay(machine: &Machine, amendment: &Amend, payload: &
         damaged.iter().filter_map(|key| machine.keyspace.get(key)).chain(arriving.map(|(_, stream)| stream));
     let Ok(Batch { parts, .. }) = Batch::decode(payload) else { return false };
     machine.bounds.bytes_max.is_none()
+        && machine.bounds.databases.is_empty()
         && !machine.cross_shard.inbox.has_queued()
         && streams.all(is_self_contained)
         && parts
@@ -43,8 +44,10 @@ fn is_command_safe_to_replay(machine: &Machine, mut command: Command, damaged: &
     if is_transaction {
         return is_safe;
     }
-    let concerns_all = matches!(command, Command::Migration(_) | Command::Bound(Bound::Bytes(Some(_))))
-        || matches!(&command, Command::ClusterInfo(info) if !info.defaults.is_empty());
+    let concerns_all = matches!(
+        command,
+        Command::Migration(_) | Command::Bound(Bound::Bytes(Some(_)) | Bound::Databases(_))
+    ) || matches!(&command, Command::ClusterInfo(info) if !info.defaults.is_empty());
     !concerns_all
         && command.keys().filter(|key| damaged.contains(key)).all(|key| affects_only(machine, &command, key))
 }

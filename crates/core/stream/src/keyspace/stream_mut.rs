@@ -30,7 +30,7 @@ impl<'a> StreamMut<'a> {
     #[inline]
     pub(super) fn new(key: &'a StreamKey, stream: &'a mut Stream, totals: &'a mut Totals) -> Self {
         let before = Usage::of(stream);
-        totals.usage -= before;
+        totals.usage.subtract(key, before);
         let timers_before = stream.has_policies().then(|| Box::new(stream.timers()));
         Self { key, stream, totals, before, timers_before }
     }
@@ -60,7 +60,7 @@ impl<'a> StreamMut<'a> {
 impl Drop for StreamMut<'_> {
     fn drop(&mut self) {
         let usage = Usage::of(self.stream);
-        self.totals.usage += usage;
+        self.totals.usage.add(self.key, usage);
         self.totals.garbage += self.before.cold_bytes.saturating_sub(usage.cold_bytes);
         if self.before.fresh_bytes == 0 && usage.fresh_bytes > 0 {
             self.totals.fresh.insert(self.key.clone(), ());

@@ -3,7 +3,8 @@
 use std::cmp::{Ordering, Reverse};
 
 use rivermark_commands::value::ValueType;
-use rivermark_types::{Slot, StreamKey, versions};
+use rivermark_types::limits::DATABASES;
+use rivermark_types::{DatabaseIndex, Slot, StreamKey, versions};
 
 use super::flows::LONG_LIST_ITEMS;
 use super::value_key::ValueKey;
@@ -53,6 +54,8 @@ impl Sums {
 pub(crate) struct Values {
     by_key: ChunkMap<ValueKey, Value>,
     sums: [Sums; ValueType::ALL.len()],
+    /// The counted bytes of each database.
+    by_database: [usize; DATABASES as usize],
     /// The keys whose values keep dead letters waiting.
     with_dead_letters: ChunkMap<StreamKey, ()>,
     /// See [`Value::has_stale_names`].
@@ -88,6 +91,10 @@ impl Values {
     /// See [`Value::counted_bytes`].
     pub fn counted_bytes(&self, version: u32) -> usize {
         self.sums.iter().map(|sums| sums.counted_bytes(version)).sum()
+    }
+
+    pub fn bytes_in(&self, database: DatabaseIndex) -> u64 {
+        self.by_database[usize::from(database.get())] as u64
     }
 
     /// See [`Value::record_bytes`].
@@ -197,6 +204,7 @@ impl Values {
         counted.merge(self);
         self.by_key.is_valid()
             && counted.sums == self.sums
+            && counted.by_database == self.by_database
             && counted.with_dead_letters.iter().eq(self.with_dead_letters.iter())
             && counted.long_lists.iter().eq(self.long_lists.iter())
             && counted.declaring.iter().eq(self.declaring.iter())
@@ -219,6 +227,7 @@ impl Values {
 
     fn count(&mut self, key: &StreamKey, share: Share) {
         self.sums[share.kind as usize].combine(share.sums, |sum, more| sum + more);
+        self.by_database[usize::from(key.database().get())] += share.sums.counted_bytes;
         if share.has_dead_letters {
             self.with_dead_letters.insert(key.detached(), ());
         }
@@ -232,6 +241,7 @@ impl Values {
 
     fn discount(&mut self, key: &StreamKey, share: Share) {
         self.sums[share.kind as usize].combine(share.sums, |sum, less| sum - less);
+        self.by_database[usize::from(key.database().get())] -= share.sums.counted_bytes;
         if share.has_dead_letters {
             self.with_dead_letters.remove(key);
         }

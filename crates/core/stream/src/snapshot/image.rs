@@ -140,6 +140,10 @@ impl Snapshot {
             .chain(settings)
             .chain(self.bounds.are_set().then(|| Record::of(tag::BOUNDS, &self.bounds)))
             .chain(
+                (!self.bounds.databases.is_empty())
+                    .then(|| Record::of(tag::DATABASE_BOUNDS, &self.bounds.databases)),
+            )
+            .chain(
                 (self.version != Version::default())
                     .then(|| Record::of(tag::CLUSTER_VERSION, &self.version.0)),
             )

@@ -161,6 +161,7 @@ impl SnapshotRestore {
             tag::START => self.take_start(&mut reader)?,
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
+            tag::DATABASE_BOUNDS => self.bounds.databases = WireValue::decode(&mut reader)?,
             tag::TIME_EPOCH => self.time_epoch = u32::decode(&mut reader)?,
             tag::POSITION => self.position = u64::decode(&mut reader)?,
             tag::SCRIPT_TIME => self.script_time_us = u64::decode(&mut reader)?,

@@ -23,7 +23,7 @@ const SUPERSEDED_MAX: usize = 16;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CopyLimits {
     pub group_bytes: usize,
-    /// What `maxmemory` leaves. The first copy of an entry needs none of it, because it replaces the entry.
+    /// What `maxmemory` and the database's limit leave. The first copy of an entry needs none of it, because it replaces the entry.
     pub spare_bytes: usize,
 }
 

@@ -8,11 +8,12 @@ use rivermark_config::{NodeSetting, redis_conf};
 use super::examples::EXAMPLES;
 
 /// The subcommands of the first help page, with the everyday ones first.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Run and test", &["dev", "server", "chaos"]),
     ("Look", &["top", "streams", "groups", "queues", "peek", "keys", "get", "channels"]),
     ("Change", &["add", "consume", "ack", "trim", "seek", "delete", "policy", "dead-letters"]),
-    ("Operate", &["cluster", "doctor", "health", "users", "context", "backup", "restore", "import"]),
+    ("Operate", &["cluster", "doctor", "health", "context", "backup", "restore", "import"]),
+    ("Share", &["users", "usage", "limits", "clients", "logins"]),
     ("Recover and erase", &["promote", "lost-writes", "fork", "erase-deleted"]),
     ("Other", &["bench", "secret", "completions", "man-pages", "help"]),
 ];

@@ -1,5 +1,5 @@
 //! How a subcommand gets to the nodes' RPC ports: it asks one node over HTTP for their addresses, and authenticates like a
-//! node.
+//! node or with a named login.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use futures_util::future::join_all;
+use rivermark_cluster::logins::LoginRole;
 use rivermark_config::Config;
 use rivermark_control::health::status::LocalNodeInfo;
 use rivermark_control::startup::platform;
@@ -16,20 +17,32 @@ use rivermark_input::ConnectionArguments;
 use rivermark_inspect::status::ClusterStatus;
 use rivermark_output::say_err;
 use rivermark_raft::{AdminClient, Dialer, TcpDialer};
+use rivermark_server::security::login::LoginDialer;
 use rivermark_server::security::secret::ClusterSecret;
 use rivermark_server::security::tls::Certificates;
 use rivermark_types::NodeId;
 use tokio::time::timeout;
 
 use crate::admin::{RESPONSE_TIMEOUT, ask};
-use crate::client::Client;
+use crate::client::{Client, login_dialer};
 
 /// How often a command that waits asks for the status.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SECRET_VARIABLES: [&str; 2] = ["RIVERMARK_CLUSTER_SECRET", "RIVERMARK_CLUSTER_SECRET_FILE"];
 
+/// The least that a subcommand needs. The cluster secret allows everything.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Needs {
+    Secret,
+    Role(LoginRole),
+}
+
 /// Finds the cluster of the client's node.
-pub async fn operator(client: &Client, connection: &ConnectionArguments) -> anyhow::Result<AdminClient> {
+pub async fn operator(
+    client: &Client,
+    connection: &ConnectionArguments,
+    needs: Needs,
+) -> anyhow::Result<AdminClient> {
     let status = status(client).await?;
     let cluster_id = u128::from_str_radix(&status.cluster_id, 16).map_err(|_| {
         anyhow!(
@@ -40,7 +53,36 @@ pub async fn operator(client: &Client, connection: &ConnectionArguments) -> anyh
     let nodes: BTreeMap<NodeId, String> =
         status.nodes.iter().map(|node| (NodeId::new(node.id), node.rpc_address.clone())).collect();
     warn_of_unreachable(&status).await;
-    Ok(AdminClient::new(dialer(credentials(client, connection).await?)?, cluster_id, &nodes))
+    let dialer = match login_dialer(connection)? {
+        Some(login) => {
+            check_login(&login, &status, needs).await?;
+            Arc::new(login)
+        }
+        None => dialer(credentials(client, connection).await?)?,
+    };
+    Ok(AdminClient::new(dialer, cluster_id, &nodes))
+}
+
+/// The nodes enforce the role, but later calls would only report that they do not respond.
+async fn check_login(login: &LoginDialer, status: &ClusterStatus, needs: Needs) -> anyhow::Result<()> {
+    let Needs::Role(needed) = needs else {
+        bail!("this command needs the cluster secret, and cannot use the password of a login")
+    };
+    let mut refusal = None;
+    for node in status.nodes.iter().filter(|node| node.reachable) {
+        let address = &node.rpc_address;
+        let Ok(Ok(connection)) = timeout(RESPONSE_TIMEOUT, login.connect(address.clone())).await else {
+            continue;
+        };
+        match login.log_in(address, connection).await {
+            Ok((_, Some(role))) if role != needed => {
+                bail!("this login has the role {role}, and this command needs the role {needed}")
+            }
+            Ok(_) => return Ok(()),
+            Err(error) => refusal = Some(anyhow!("cannot log in to node {} at {address}: {error}", node.id)),
+        }
+    }
+    refusal.map_or(Ok(()), Err)
 }
 
 pub async fn status(client: &Client) -> anyhow::Result<ClusterStatus> {

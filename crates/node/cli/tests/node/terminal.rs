@@ -37,7 +37,9 @@ fn json_of(line: &str) -> Value {
 #[test]
 fn a_script_finds_the_group_that_waits() {
     let (mut server, at) = shop();
-    let head = run(&format!("rivermark groups {at} --sort wait | head -3")).printed();
+    let head = run(&format!("rivermark groups {at} --sort wait | head -3"));
+    head.ends(0, "group billing of orders is stopped. Restart the consumers");
+    let head = head.out;
     assert_eq!(column(&head, 1), ["GROUP", "billing", "mail"]);
     let cron = format!("rivermark groups {at} --fail-if 'wait>10m'");
     run(&cron).ends(1, "group billing of orders matches wait>10m");
@@ -71,7 +73,7 @@ fn lists_come_as_tables_and_as_json() {
         (column(&streams, 0), column(&streams, 3)),
         (vec!["STREAM", "clicks", "orders"], vec!["ENTRIES", "1", "2"])
     );
-    let groups = run(&format!("rivermark groups orders {at}")).printed();
+    let groups = run(&format!("rivermark groups orders {at} 2> /dev/null")).printed();
     assert_eq!(column(&groups, 1), ["GROUP", "billing", "mail", "audit", "CONSUMER", "ann"]);
     let row = &json_of(&format!("rivermark streams {at} --match 'c*' --format json"))["rows"][0];
     assert_eq!((&row["last_id"], row.get("last_added_at")), (&json!("1-0"), Some(&Value::Null)));

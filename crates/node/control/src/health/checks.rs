@@ -5,6 +5,7 @@ pub mod copies;
 pub(super) mod credentials;
 mod goal;
 pub(crate) mod leaders;
+mod limits;
 pub(crate) mod pins;
 mod redundancy;
 pub(crate) mod refusals;
@@ -129,7 +130,11 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
     };
     let value_bytes = shards.iter().flat_map(|shard| shard.values.values()).map(|totals| totals.bytes).sum();
     let advice = format!("{}, or {remedy}", super::values::what_to_delete(value_bytes));
-    Some(Finding::new(WRITES_REFUSED, format!("node {id} {cause}, so {effect}"), advice).on(id))
+    let mut what = format!("node {id} {cause}, so {effect}");
+    if !node.largest_data.is_empty() {
+        what = format!("{what}: {}", node.largest_data);
+    }
+    Some(Finding::new(WRITES_REFUSED, what, advice).on(id))
 }
 
 fn disk_remedy(node: &NodeStatus) -> String {

@@ -11,17 +11,21 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::planner::{self, Absences, Plan};
 use rivermark_cluster::{Adoption, Topology};
+use rivermark_commands::limit::Limit;
 use rivermark_config::{Config, GoalFile, Role};
 use rivermark_inspect::status::{ClusterStatus, Finding};
+use rivermark_inspect::usage::Usage;
 use rivermark_raft::{Failure, ReplicaStatus, TIME_AHEAD_MAX_MS, offload};
 use rivermark_server::clients::Clients;
+use rivermark_server::clients::access::Access;
 use rivermark_server::cluster::handle::ClusterHandle;
-use rivermark_server::cluster::health::{ClusterHealth, HealthSummary};
+use rivermark_server::cluster::health::{ClusterHealth, HealthSummary, ShardUsage};
 use rivermark_server::node::disk_limit::DiskLimit;
 use rivermark_server::process::version::VERSION;
 use rivermark_server::security::tls::Certificates;
 use rivermark_server::telemetry::Telemetry;
 use rivermark_shards::stored_by;
+use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::peer_client::PeerClient;
@@ -42,7 +46,7 @@ use crate::health::replica_report::replica_to_wire;
 use crate::health::routers::Routers;
 use crate::health::status::LocalNodeInfo;
 use crate::health::workload::{is_saturated, shard_loads};
-use crate::health::{archive, standby};
+use crate::health::{archive, sharing, standby};
 
 const LOG_TARGET: &str = "rivermark_server::health::monitor";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,6 +56,7 @@ pub struct HealthMonitor {
     config: Arc<Config>,
     pub(crate) cluster: Arc<ClusterHandle>,
     clients: Arc<Clients>,
+    access: Arc<Access>,
     telemetry: Arc<Telemetry>,
     pub certificates: Option<Arc<CertificateCheck>>,
     passwords: Mutex<ConfiguredPasswords>,
@@ -80,7 +85,7 @@ impl HealthMonitor {
     pub fn new(
         config: Arc<Config>,
         cluster: Arc<ClusterHandle>,
-        clients: Arc<Clients>,
+        (clients, access): (Arc<Clients>, Arc<Access>),
         telemetry: Arc<Telemetry>,
         certificates: Option<Arc<Certificates>>,
         client_hints: ClientHints,
@@ -93,6 +98,7 @@ impl HealthMonitor {
             config,
             cluster,
             clients,
+            access,
             telemetry,
             certificates,
             passwords: Mutex::default(),
@@ -185,7 +191,8 @@ impl HealthMonitor {
             }
         });
         let colocation = colocation.into_iter().chain(recorded).min_by_key(|it| it.age_ms);
-        wire::Workload { node: self.cluster.id().get(), colocation, ..self.sampled.lock().clone() }
+        let users = sharing::of_users(&self.access.accounts(), &self.clients, &self.telemetry.refusals);
+        wire::Workload { node: self.cluster.id().get(), colocation, users, ..self.sampled.lock().clone() }
     }
 
     /// The role, the addresses and the configuration file of this node.
@@ -215,8 +222,12 @@ impl HealthMonitor {
         let raft = &self.cluster.raft;
         let pressure = *self.pressure.lock();
         let stored = stored_by(&raft.replicas());
+        let exceeds_maxmemory = (1..stored).contains(&self.config.maxmemory.get());
         let to_wire = |status: &ReplicaStatus| {
-            let mut report = replica_to_wire(status, raft.replica(status.shard).as_deref());
+            let running = raft.replica(status.shard);
+            let mut report = replica_to_wire(status, running.as_deref());
+            report.usage =
+                running.map(|it| it.with_machine(|machine| sharing::of_replica(machine, with_workloads)));
             if status.shard == ShardId::METADATA {
                 report.copy_progress = standby::local_progress(raft);
                 report.archive = archive::local_progress(raft);
@@ -246,7 +257,8 @@ impl HealthMonitor {
             open_to_all: self.config.is_open_to_all(),
             ignored_password: self.ignored_password().unwrap_or_default(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
-            exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
+            exceeds_maxmemory,
+            largest_data: self.largest_data(pressure.lacks_memory, exceeds_maxmemory).unwrap_or_default(),
             has_password: Some(self.has_password()),
             password: self.password(),
             refusals: refusals::counts(&self.telemetry.refusals),
@@ -269,6 +281,17 @@ impl HealthMonitor {
             router_workloads: if with_workloads { self.routers.workloads() } else { Vec::new() },
             ..NodeStatus::default()
         }
+    }
+
+    /// `None` while the node has room. `maxmemory` counts all that is stored, as the limit on disk space does.
+    fn largest_data(&self, lacks_memory: bool, exceeds_maxmemory: bool) -> Option<String> {
+        if !lacks_memory && !exceeds_maxmemory && !self.disk.is_short() {
+            return None;
+        }
+        let replicas = self.cluster.raft.replicas();
+        let usage =
+            replicas.iter().map(|it| it.with_machine(|machine: &Machine| sharing::of_replica(machine, true)));
+        sharing::largest_data(&Vec::from_iter(usage), if lacks_memory { Limit::Memory } else { Limit::Disk })
     }
 
     fn own_hints(&self) -> Vec<Finding> {
@@ -357,6 +380,24 @@ impl HealthMonitor {
         status
     }
 
+    /// Who uses what, as the nodes report it now, and the routers a moment ago.
+    pub async fn usage_by_team(&self) -> Usage {
+        let mut responses = Vec::from_iter(self.poll(true).await.into_values().flatten());
+        // The last report of a router counts.
+        let own = self.as_router().map(|_| self.workload());
+        responses.push(NodeStatus { router_workloads: Vec::from_iter(own), ..NodeStatus::default() });
+        sharing::of_cluster(&self.cluster.topology(), &responses)
+    }
+
+    /// The routers that any node knows, by their ids.
+    pub async fn known_routers(&self) -> BTreeMap<NodeId, Router> {
+        let responses = self.poll_nodes().await.into_values().flatten();
+        responses
+            .flat_map(|response| response.routers)
+            .map(|router| (NodeId::new(router.node), router))
+            .collect()
+    }
+
     /// At the last check.
     pub fn absences(&self) -> Absences {
         self.absences.lock().latest.clone()
@@ -396,6 +437,7 @@ impl HealthMonitor {
         Some(Router {
             node: self.cluster.id().get(),
             version: VERSION.to_owned(),
+            rpc_address: addresses.rpc_address,
             resp_address: addresses.resp_address,
             http_address: addresses.http_address,
             has_password: Some(self.has_password()),
@@ -477,6 +519,16 @@ impl ClusterHealth for HealthMonitor {
     fn storage_of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'_, Option<StorageStatus>> {
         Box::pin(async move {
             Some(self.ask(node, StatusRequest::default(), timeout).await?.storage.unwrap_or_default())
+        })
+    }
+
+    fn usage_at(&self, node: NodeId, timeout: Duration) -> BoxFuture<'_, Vec<(ShardId, ShardUsage)>> {
+        Box::pin(async move {
+            let replicas =
+                self.ask(node, StatusRequest::default(), timeout).await.unwrap_or_default().replicas;
+            let usage =
+                |it: wire::ReplicaStatus| Some((ShardId::new(it.shard), sharing::of_shard(&it.usage?)));
+            replicas.into_iter().filter_map(usage).collect()
         })
     }
 

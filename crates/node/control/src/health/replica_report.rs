@@ -93,6 +93,7 @@ pub(super) fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>)
             .and_then(|replica| replica.with_machine(|it: &Machine| it.importing().next().map(key_to_wire))),
         copy_progress: None,
         archive: None,
+        usage: None,
         membership: Some(wire::Membership {
             replica: status.id.get(),
             voters: status.voters.iter().map(|id| id.get()).collect(),

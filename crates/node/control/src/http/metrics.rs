@@ -5,6 +5,7 @@
 mod exposition;
 mod queues;
 mod series;
+mod sharing;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -50,6 +51,7 @@ pub async fn render(node: &Node) -> String {
     resources(node, &mut out);
     storage(node, &mut out);
     redeliveries(node, &mut out);
+    sharing::add(node, &led, &mut out);
     let mut rows = streams::add(&tables, &led, &letters, &node.config, &mut out);
     queues::add(node, &led, &mut rows, &mut out);
     out.add("rivermark_metrics_rows_left_out", &[], rows.left_out);
@@ -375,7 +377,8 @@ mod tests {
         let source = concat!(
             include_str!("metrics.rs"),
             include_str!("metrics/streams.rs"),
-            include_str!("metrics/queues.rs")
+            include_str!("metrics/queues.rs"),
+            include_str!("metrics/sharing.rs")
         );
         for Series { name, .. } in SERIES {
             assert!(documentation.contains(&format!("`{name}`")), "{name} is not in docs/metrics.md");

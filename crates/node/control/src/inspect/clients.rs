@@ -46,6 +46,16 @@ pub(super) fn close(account: &Principal, clients: &Clients, wanted: &ClientRef) 
     Ok(true)
 }
 
+pub(super) fn close_user(account: &Principal, clients: &Clients, user: &Text) -> Result<u64, Failure> {
+    check(account, KILL)?;
+    let mut closed = 0;
+    for client in clients.all().into_iter().filter(|client| *client.account().name() == user.0) {
+        client.kill();
+        closed += 1;
+    }
+    Ok(closed)
+}
+
 fn row(node: u64, client: &Client) -> ClientRow {
     let info = client.info();
     let clipped = |name: &Bytes| Text(name.slice(..name.len().min(NAME_BYTES_MAX)));

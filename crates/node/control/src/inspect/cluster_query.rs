@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rivermark_cluster::Topology;
-use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::keys::{KeyListing, KeysRequest, ValuePage, ValueRequest};
 use rivermark_inspect::logs::NodeLogs;
 use rivermark_inspect::peek::{Detail, DetailRequest, DryRun, DryRunRequest};
@@ -33,9 +32,9 @@ use rivermark_wire::peer::survey_client::SurveyClient;
 use rivermark_wire::peer::{Hello, SurveyRequest};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::inspect::clients;
 use crate::inspect::messages::{Freshness, InspectRequest, ShardRequest, encode};
 use crate::inspect::responder::{Responder, may_see_series};
 
@@ -180,35 +179,8 @@ impl ClusterQuery {
         Ok(SearchResults { gaps: Vec::from_iter(gap), ..result? })
     }
 
-    pub async fn clients(&self, request: ClientsRequest) -> Result<ClientListing, Failure> {
-        clients::check(&self.account, clients::LIST)?;
-        let mut nodes = self.nodes();
-        nodes.retain(|node| request.node.is_none_or(|wanted| wanted == node.get()));
-        let question = InspectRequest::Clients(request.clone());
-        let answers =
-            join_all(nodes.iter().map(|node| self.ask::<Result<_, Failure>>(*node, &question))).await;
-        let mut parts = Vec::new();
-        let mut gaps = Vec::new();
-        for (node, answer) in nodes.iter().zip(answers) {
-            match answer {
-                Ok(part) => parts.push(part?),
-                Err(reason) => gaps.push(NodeGap { node: node.get(), reason }),
-            }
-        }
-        Ok(request.merge(parts, gaps))
-    }
-
-    /// Returns whether the connection was still open.
-    pub async fn close_client(&self, client: ClientRef) -> Result<bool, Failure> {
-        clients::check(&self.account, clients::KILL)?;
-        let node = self.nodes().into_iter().find(|node| node.get() == client.node);
-        let node =
-            node.ok_or_else(|| Failure::Missing(format!("the cluster has no node {}", client.node)))?;
-        self.ask(node, &InspectRequest::CloseClient(client)).await.map_err(Failure::Unavailable)?
-    }
-
-    /// The nodes that this one can ask.
-    fn nodes(&self) -> Vec<NodeId> {
+    /// Without other routers.
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
         let cluster = &self.responder.cluster;
         let mut nodes: Vec<NodeId> = cluster.topology().nodes().keys().copied().collect();
         // A router is not part of the topology.
@@ -320,10 +292,19 @@ impl ClusterQuery {
     }
 
     async fn ask<T: DeserializeOwned>(&self, node: NodeId, question: &InspectRequest) -> Result<T, String> {
-        let mut answer = self.call(node, question).await;
+        self.ask_at(node, self.responder.cluster.raft.peers().channel(node), question).await
+    }
+
+    pub(super) async fn ask_at<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        channel: Option<Channel>,
+        question: &InspectRequest,
+    ) -> Result<T, String> {
+        let mut answer = self.call(node, channel.clone(), question).await;
         if answer.as_ref().is_err_and(|status| status.code() == Code::Aborted) {
             sleep(ACL_PROPAGATION_DELAY).await;
-            answer = self.call(node, question).await;
+            answer = self.call(node, channel, question).await;
         }
         let other_release = || format!("node {node} runs a different release");
         let answer = answer.map_err(|status| match status.code() {
@@ -334,7 +315,12 @@ impl ClusterQuery {
         serde_json::from_slice(&answer).map_err(|_| other_release())
     }
 
-    async fn call(&self, node: NodeId, question: &InspectRequest) -> Result<Bytes, Status> {
+    async fn call(
+        &self,
+        node: NodeId,
+        channel: Option<Channel>,
+        question: &InspectRequest,
+    ) -> Result<Bytes, Status> {
         let cluster = &self.responder.cluster;
         if node == cluster.id() {
             return self.responder.answer(&self.account, question).await;
@@ -347,14 +333,15 @@ impl ClusterQuery {
             user_revision: self.account.revision(),
             question: encode(question),
         });
-        let channel = cluster.raft.peers().channel(node).ok_or_else(no_response)?;
+        let channel = channel.ok_or_else(no_response)?;
         let mut client = SurveyClient::new(channel).max_decoding_message_size(RANGE_BYTES_MAX);
         let mut up = cluster.raft.peers_up();
+        let is_member = cluster.topology().node(node).is_some();
         tokio::select! {
             answer = timeout(RESPONSE_TIMEOUT, client.ask(request)) => {
                 Ok(answer.map_err(|_| no_response())??.into_inner().answer)
             }
-            _ = up.wait_for(|up| !up.contains(&node)) => Err(no_response()),
+            _ = up.wait_for(|up| !up.contains(&node)), if is_member => Err(no_response()),
         }
     }
 }

@@ -20,6 +20,8 @@ pub(super) enum InspectRequest {
     Series(SeriesRequest),
     Clients(ClientsRequest),
     CloseClient(ClientRef),
+    /// The response is the number of the user's connections that the node has closed.
+    CloseUser(Text),
 }
 
 #[derive(Clone, Serialize, Deserialize)]

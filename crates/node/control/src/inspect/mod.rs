@@ -4,6 +4,7 @@
 
 mod chart_cache;
 mod clients;
+mod cluster_clients;
 mod cluster_query;
 mod dead_letter_indexes;
 mod logs;

@@ -91,6 +91,7 @@ impl Responder {
             InspectRequest::Clients(request) => {
                 encode(&clients::list(account, &self.clients, node, request).await)
             }
+            InspectRequest::CloseUser(user) => encode(&clients::close_user(account, &self.clients, user)),
             InspectRequest::CloseClient(client) => encode(&clients::close(account, &self.clients, client)),
         })
     }

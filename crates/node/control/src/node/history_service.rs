@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use rivermark_audit::AuditEvent;
 use rivermark_commands::command::Erase;
 use rivermark_commands::{Blobs, Command, Outcome, Rejection, Tiered};
+use rivermark_raft::Caller;
 use rivermark_raft::{EraseError, ReadColdError, Replica, check_upgrade_window, offload};
 use rivermark_server::cluster::shards::Shards;
 use rivermark_shards::link::peer::check_hello;
@@ -79,13 +79,13 @@ impl HistoryService {
         request: Request<wire::EraseShardRequest>,
     ) -> BoxFuture<'_, Reply<wire::EraseShardResponse>> {
         Box::pin(async move {
-            let address = request.remote_addr();
+            let caller = Caller::of(&request);
             let wire::EraseShardRequest { hello, shard, timeout_ms } = request.into_inner();
             self.check(hello)?;
             let replica = self.replica(shard)?;
             let mut erasure = ShardErasure { replica: &replica, shards: &self.shards, awaited: "its log" };
             check_upgrade_window(&self.shards.topology()).map_err(Status::failed_precondition)?;
-            let event = AuditEvent::of_operator(address, "erase-deleted", &format!("shard {shard}"));
+            let event = caller.audit("erase-deleted", &format!("shard {shard}"));
             let erased = timeout_at(deadline_after(timeout_ms), erasure.run()).await;
             let late = |_| Status::deadline_exceeded(format!("it still waits for {}", erasure.awaited));
             let erased = erased.map_err(late).flatten();

@@ -8,7 +8,7 @@ use rivermark_protocol::{Parsed, Protocol, ReplyError, Request};
 use rivermark_types::limits::TRANSACTION_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
-use crate::clients::access::{Context, Principal, Principals, UsersKnown};
+use crate::clients::access::{Context, MeterShare, Principal, Principals, UsersKnown};
 use crate::clients::consumers::Consumers;
 use crate::clients::monitors::MonitorHandle;
 use crate::clients::pubsub::Subscriptions;
@@ -23,6 +23,8 @@ pub struct ConnectionState {
     pub account: Arc<Principal>,
     /// Whether the client logged in, or connected while no login was needed.
     pub authenticated: bool,
+    /// Set from the login or the first command on.
+    pub share: Option<MeterShare>,
     /// The topology epoch at which `account` was last refreshed.
     accounts_epoch: u64,
     /// Set between MULTI and EXEC.
@@ -107,6 +109,7 @@ impl ConnectionState {
             database: DatabaseIndex::default(),
             authenticated: users == UsersKnown::Yes && account.is_open(),
             account,
+            share: None,
             accounts_epoch: accounts.epoch(),
             transaction: None,
             watches: Vec::new(),
@@ -127,6 +130,29 @@ impl ConnectionState {
     /// Whether the connection may run commands: after a login, or while `default` needs none.
     pub fn may_run_commands(&self) -> bool {
         self.authenticated || self.account.is_open()
+    }
+
+    /// Counts the connection as one of this user's.
+    ///
+    /// # Errors
+    /// The user has too many. The connection then ends, so that a program that leaks them cannot fill `maxclients`.
+    pub fn take_share(&mut self, account: &Principal) -> Result<(), ReplyError> {
+        if !self.share.as_ref().is_some_and(|share| share.is_of(account)) {
+            self.share = Some(MeterShare::take(account).inspect_err(|_| self.quit = true)?);
+        }
+        Ok(())
+    }
+
+    /// Brings the meter of its user up to date.
+    pub fn publish_usage(&mut self) {
+        if let Some(share) = &mut self.share {
+            share.publish(self.subscriber.as_ref().map_or(0, |subscriber| subscriber.subscriptions.len()));
+        }
+    }
+
+    /// Whether a limit of its user holds its next request back.
+    pub fn is_delayed(&self) -> bool {
+        self.share.as_ref().is_some_and(MeterShare::is_delayed)
     }
 
     /// In RESP2, a subscriber cannot distinguish replies from messages, so it may only manage its subscriptions.
@@ -153,6 +179,7 @@ impl ConnectionState {
             None => {
                 self.account = Arc::clone(accounts.default_user());
                 self.authenticated = false;
+                self.share = None;
                 self.quit = true;
             }
         }

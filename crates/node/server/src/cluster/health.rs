@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_commands::limit::DatabaseUsage;
+use rivermark_types::{DatabaseIndex, NodeId, ShardId};
 use rivermark_wire::peer::StorageStatus;
+
+/// Of the databases that have keys in a shard.
+pub type ShardUsage = BTreeMap<DatabaseIndex, DatabaseUsage>;
 
 pub trait ClusterHealth: Send + Sync {
     /// The result of the last check, if there has been one.
@@ -18,6 +22,8 @@ pub trait ClusterHealth: Send + Sync {
     fn poll_times_ahead(&self) -> BoxFuture<'_, BTreeMap<ShardId, u64>>;
     /// `None` if the node does not respond in time.
     fn storage_of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'_, Option<StorageStatus>>;
+    /// What each replica of a node stores. Empty if the node does not respond in time.
+    fn usage_at(&self, node: NodeId, timeout: Duration) -> BoxFuture<'_, Vec<(ShardId, ShardUsage)>>;
     /// Looks for clients that expect what the node does not do, without waiting for the next check.
     fn check_client_hints(&self);
 }

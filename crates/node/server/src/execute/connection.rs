@@ -128,6 +128,11 @@ fn authenticate(
         access.record_failed_login(client, &name, &credentials.command, state.context());
         return Err(ReplyError::WrongPassword);
     };
+    if let Err(full) = state.take_share(account) {
+        // The refusal is recorded for the client's user.
+        publish_account(client, account);
+        return Err(full);
+    }
     state.account = Arc::clone(account);
     state.authenticated = true;
     publish_account(client, account);

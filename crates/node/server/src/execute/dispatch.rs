@@ -56,6 +56,7 @@ pub fn dispatch(
         info.watched = state.watches.len();
     });
     let admitted = resolved
+        .and_then(|spec| count_for_user(state, spec, &request).map(|()| spec))
         .and_then(|spec| Ok((spec, admit(node, state, client, users, topology.version(), spec, &request)?)));
     // A command that is queued is logged with its EXEC. Clients without a login must not be able to fill the log.
     let mut audit = None;
@@ -121,6 +122,21 @@ pub fn dispatch(
         next,
         topology,
     }
+}
+
+/// A connection counts as one of `default` only from its first command on, because it may be about to log in as another user.
+fn count_for_user(
+    state: &mut ConnectionState,
+    spec: &CommandSpec,
+    request: &Request,
+) -> Result<(), ReplyError> {
+    if state.share.is_none() && state.may_run_commands() && !spec.flags.contains(CommandFlags::NO_AUTH) {
+        state.take_share(&Arc::clone(&state.account))?;
+    }
+    if let Some(share) = &mut state.share {
+        share.count(spec, request);
+    }
+    Ok(())
 }
 
 /// Counts a request that may neither run nor be queued.

@@ -11,6 +11,7 @@ pub(crate) mod dispatch;
 pub(crate) mod encode;
 pub mod exclusive;
 pub(crate) mod info;
+pub mod limits;
 pub(crate) mod memory;
 pub(crate) mod moves;
 pub(crate) mod node_command;

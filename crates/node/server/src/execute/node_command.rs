@@ -15,7 +15,9 @@ use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::Answer;
 use crate::cluster::standby;
 use crate::execute::save::{save, save_in_background};
-use crate::execute::{acl, cluster, config_command, debug, info, memory, moves, pubsub, queue, sentinel};
+use crate::execute::{
+    acl, cluster, config_command, debug, info, limits, memory, moves, pubsub, queue, sentinel,
+};
 use crate::node::Node;
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
@@ -68,6 +70,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
             return Box::pin(moves::rename_for_follower(node, *rename, follower)).await;
         }
         NodeCommand::Queue(request) => queue::execute(node, request).await,
+        NodeCommand::Limit(command) => Box::pin(limits::execute(node, &client.account(), command)).await,
         NodeCommand::Time => Ok(time()),
         NodeCommand::Wait(wanted) => Ok(Frame::Integer(wait::followers(shards, client, wanted).await)),
         // Every acknowledged write is on the leader's disk, so the local count is always one.

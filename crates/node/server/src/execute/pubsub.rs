@@ -16,7 +16,7 @@ use crate::execute::task::{Next, Task};
 use crate::node::Node;
 
 /// # Errors
-/// The connection would have too many subscriptions.
+/// The connection or its user would have too many subscriptions.
 pub fn subscribe(
     node: &Node,
     state: &mut ConnectionState,
@@ -24,6 +24,12 @@ pub fn subscribe(
     topic: Topic,
     names: &[Bytes],
 ) -> Result<Next, ReplyError> {
+    if let Some(share) = &state.share {
+        share.admit_subscriptions(&state.account, || match &state.subscriber {
+            Some(subscriber) => subscriber.subscriptions.count_new(topic, names),
+            None => BTreeSet::from_iter(names).len(),
+        })?;
+    }
     // With `sentinel-open`, a client that has not logged in gets here too.
     let account = state.may_run_commands().then(|| Arc::clone(&state.account));
     let receives = |name: &[u8]| match account.as_ref().filter(|_| !is_for_events_only(topic, name)) {
@@ -77,6 +83,7 @@ fn change<T>(
     };
     let result = change(&mut state.subscriber.get_or_insert_with(new).subscriptions);
     state.subscriber.take_if(|subscriber| subscriber.subscriptions.is_empty());
+    state.publish_usage();
     result
 }
 

@@ -45,9 +45,9 @@ pub fn queue(
     request: Request,
 ) -> Result<(Shape, Next), ReplyError> {
     let queue = state.transaction.as_mut().expect("commands are queued between MULTI and EXEC");
-    // Only a transaction can make the default policies that a standby's follower sets depend on the follower's id.
+    // Only a transaction can make the default policies and limits that a standby's follower sets depend on the follower's id.
     let is_imported_default = || {
-        spec.name.starts_with("xdefault|")
+        (spec.name.starts_with("xdefault|") || spec.name == "xlimit|set")
             && queue.commands.first().is_some_and(|(first, _)| first.name == "ximport|write")
     };
     if spec.flags.contains(CommandFlags::NO_MULTI) && !is_imported_default() {

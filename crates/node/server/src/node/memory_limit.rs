@@ -240,7 +240,7 @@ fn unattached_bytes(cluster: &ClusterHandle) -> u64 {
     cluster.topology().migrations().iter().filter_map(of_migration).sum()
 }
 
-fn is_fenced(machine: &Machine) -> bool {
+pub(super) fn is_fenced(machine: &Machine) -> bool {
     machine.slot_map().is_some_and(|map| map.fenced.contains(&map.shard))
 }
 

@@ -1,4 +1,5 @@
-//! How nodes and clients prove who they are: TLS, and the secret of the cluster.
+//! How nodes and clients prove who they are: TLS, the secret of the cluster, and named logins.
 
+pub mod login;
 pub mod secret;
 pub mod tls;

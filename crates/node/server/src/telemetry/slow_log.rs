@@ -98,6 +98,7 @@ struct Entry {
 struct ClientIdentity {
     address: SocketAddr,
     name: Bytes,
+    user: Bytes,
 }
 
 #[derive(Debug, Default)]
@@ -149,7 +150,12 @@ impl SlowLog {
     pub fn record(&self, slow: Vec<SlowLogArgs>, elapsed: Duration, client: &Client, length_max: usize) {
         let skipped = slow.len().saturating_sub(length_max);
         let (unix_s, _) = unix_time();
-        let sender = Arc::new(ClientIdentity { address: client.peer(), name: client.info().name });
+        let info = client.info();
+        let sender = Arc::new(ClientIdentity {
+            address: client.peer(),
+            user: info.account.name().clone(),
+            name: info.name,
+        });
         let entries: Vec<_> = slow
             .into_iter()
             .skip(skipped)
@@ -188,6 +194,7 @@ impl SlowLog {
             micros: entry.micros,
             words: entry.words().map(Text).collect(),
             client: format!("{} {}", entry.client.address, Text(entry.client.name.clone())),
+            user: Text(entry.client.user.clone()),
             others: *others,
             script: entry.script.clone().map(Text),
         };

@@ -16,7 +16,7 @@ struct Severable {
 }
 
 /// Wraps a connection so that it is reset when `reset` changes. Only a read notices that, but both protocols are always reading.
-pub(crate) fn severable(connection: Connection, mut reset: watch::Receiver<()>) -> Connection {
+pub fn severable(connection: Connection, mut reset: watch::Receiver<()>) -> Connection {
     let end = async move {
         if reset.changed().await.is_err() {
             // The sender is gone, so the connection can no longer be reset.

@@ -117,7 +117,10 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::NodeStatus>, Status> {
-        Ok(Response::new((self.options.status)(request.into_inner())))
+        // A router registers itself with its request, which a guest must not be able to do.
+        let is_guest = rivermark_raft::Caller::of(&request).guest.is_some();
+        let request = if is_guest { wire::StatusRequest::default() } else { request.into_inner() };
+        Ok(Response::new((self.options.status)(request)))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The frame around every page: the tabs, the login, and a warning about unreachable nodes.
 
+use rivermark_inspect::usage::UsageRequest;
 use rivermark_output::human;
 
 use super::verdict;
@@ -43,6 +44,9 @@ pub fn wrap(mut page: Page, gate: &Gate, principal: Option<&Principal>, here: &s
     }
     if may("slowlog|get") || may("info") {
         tabs.push(("Slow", "slow"));
+    }
+    if may(UsageRequest::COMMAND) {
+        tabs.push(("Usage", "usage"));
     }
     if may("acl|list") {
         tabs.push(("Users", "users"));

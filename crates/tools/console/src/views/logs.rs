@@ -98,13 +98,14 @@ fn slowest(context: &RequestContext<'_>, commands: &[(u64, &SlowCommand)]) -> Gr
             spans![millis(command.micros), Span::Bar(command.micros * 100 / commands[0].1.micros.max(1))],
             spans![Span::time(command.at, context.now)],
             spans![node.to_string()],
+            spans![name(&command.user)],
             spans![&*command.client],
             words,
         ];
         Row::new(command.micros, cells)
     });
-    let [time, node, client] = ["Time", "Node", "Client"].map(Heading::text);
-    Grid::new([Heading::numeric("Took"), time, node, client, Heading::wide("Command")], rows)
+    let [time, node, user, client] = ["Time", "Node", "User", "Client"].map(Heading::text);
+    Grid::new([Heading::numeric("Took"), time, node, user, client, Heading::wide("Command")], rows)
 }
 
 fn timings(timings: &[(u64, &Timing)]) -> Grid {

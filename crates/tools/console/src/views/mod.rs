@@ -19,6 +19,7 @@ pub(crate) mod queues;
 pub(crate) mod search;
 pub(crate) mod stream;
 pub(crate) mod tables;
+pub(crate) mod usage;
 
 mod charts;
 mod problems;

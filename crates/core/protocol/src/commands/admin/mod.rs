@@ -12,3 +12,4 @@ pub(crate) mod node;
 pub(crate) mod save;
 pub(crate) mod sentinel;
 pub(crate) mod shutdown;
+pub(crate) mod xlimit;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rivermark_commands::command::{GroupRef, Rename};
+use rivermark_commands::limit::Limits;
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::Publish;
 use rivermark_types::EntryId;
@@ -53,6 +54,7 @@ pub enum NodeCommand {
     PubSub(PubSubCommand),
     Sentinel(SentinelCommand),
     Queue(QueueRequest),
+    Limit(LimitCommand),
     Standby(Box<StandbyRequest>),
     /// XSTANDBY RENAME.
     FollowerRename {
@@ -76,6 +78,13 @@ pub enum QueueRequest {
     /// Contains the pattern.
     RemoveDefault(Bytes),
     ListDefaults,
+}
+
+/// XLIMIT's subcommands.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LimitCommand {
+    Set(Limits),
+    List,
 }
 
 /// PUBSUB's subcommands about the subscriptions of this node's clients.

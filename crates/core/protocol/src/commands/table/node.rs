@@ -2,7 +2,9 @@
 
 use super::super::connection;
 use super::super::spec::{AclCategories, Audit, CommandFlags, CommandGroup, CommandSpec, Parse};
-use crate::commands::admin::{cluster, command, config, debug, latency, module, node, save, shutdown};
+use crate::commands::admin::{
+    cluster, command, config, debug, latency, module, node, save, shutdown, xlimit,
+};
 
 const FAILOVER_FLAGS: CommandFlags =
     CommandFlags::ADMIN.with(CommandFlags::NOSCRIPT).with(CommandFlags::STALE);
@@ -14,6 +16,9 @@ const SAVE_FLAGS: CommandFlags =
 const REPLICAOF_FLAGS: CommandFlags = SAVE_FLAGS.with(STALE);
 const ADMIN_ONLY: CommandFlags = ANYTIME.with(CommandFlags::ADMIN);
 const ADMIN_NO_SCRIPT: CommandFlags = ADMIN_ONLY.with(CommandFlags::NOSCRIPT);
+const LIMIT_FLAGS: CommandFlags =
+    CommandFlags::ADMIN.with(CommandFlags::NOSCRIPT).with(CommandFlags::NO_MULTI);
+const OWN_0_7: &str = "Rivermark 0.7";
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
@@ -125,6 +130,23 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         .flags(CommandFlags::NOSCRIPT)
         .also(AclCategories::CONNECTION)
         .doc("7.2.0", "O(1)", "Waits until the given number of nodes have this connection's writes on disk."),
+    CommandSpec::new("xlimit", -2, CommandGroup::Server, super::super::container)
+        .doc(OWN_0_7, "Depends on the subcommand", "Manages the limits of databases and users.")
+        .subcommands(XLIMIT),
+];
+
+const XLIMIT: &[CommandSpec] = &[
+    row("xlimit|help", 2, ANYTIME, xlimit::help).doc(OWN_0_7, "O(1)", "Lists the subcommands."),
+    row("xlimit|list", 2, LIMIT_FLAGS, xlimit::list).audit(Audit::Never).doc(
+        OWN_0_7,
+        "O(N) for N limits",
+        "Lists the limits.",
+    ),
+    row("xlimit|set", -6, LIMIT_FLAGS, xlimit::set).doc(
+        OWN_0_7,
+        "O(N) for N shards",
+        "Sets or removes limits of a database or a user.",
+    ),
 ];
 
 const CLUSTER: &[CommandSpec] = &[

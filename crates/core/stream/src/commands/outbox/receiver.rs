@@ -8,6 +8,7 @@ use rivermark_commands::command::{
     DeliveryPath, IfExists, InboxMessage, MemoryCheck, MessageId, QueueCommand, Reservation, ShardPair,
     Transaction,
 };
+use rivermark_commands::limit::Limit;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 use rivermark_types::{StreamKey, versions};
 
@@ -163,6 +164,14 @@ fn reserve(change: &mut Change<'_>, message_id: MessageId, reservation: &Reserva
         && let Some(rejection) = change.bounds.shortage(needed, change.stamp)
     {
         return Outcome::Rejected(rejection);
+    }
+    if *memory == MemoryCheck::Enforce
+        && change
+            .bounds
+            .room_in(change.keyspace, key.database(), Limit::Disk)
+            .is_some_and(|room| *bytes > room)
+    {
+        return Outcome::Rejected(Rejection::DatabaseFull(key.database(), Limit::Disk));
     }
     let cross_shard = &mut *change.cross_shard;
     if !cross_shard.leases.admit_move(key, change.stamp)

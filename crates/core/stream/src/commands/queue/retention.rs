@@ -55,7 +55,7 @@ pub(super) fn enforce(change: &mut Change<'_>, key: &StreamKey, budget: u64) -> 
     let settings = &*change.settings;
     let context = change.context;
     let now = change.stamp;
-    let copy_limits = change.copy_limits();
+    let copy_limits = change.copy_limits(key.database());
     let Some(mut stream) = change.keyspace.get_mut(key).filter(|stream| !stream.is_suspended()) else {
         return Ok(0);
     };

@@ -2,6 +2,7 @@
 
 use rivermark_commands::codec::{encode_command, encode_outcome};
 use rivermark_commands::command::{PackedWrites, Route, ScriptCall, Step};
+use rivermark_commands::limit::FullDatabase;
 use rivermark_commands::script::{Publish, ScriptLimit};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_types::limits::SCRIPT_OUTPUT_BYTES_MAX;
@@ -52,6 +53,8 @@ pub(super) struct Recording {
     scratch: Vec<u8>,
     /// What the shard stored before the first write.
     stored_bytes: usize,
+    /// The databases that were at a limit then.
+    full_databases: Vec<FullDatabase>,
     has_used_key: bool,
     limits: SizeLimits,
     progress: Progress,
@@ -108,6 +111,7 @@ impl ScriptShard<'_, '_> {
         let needs_memory = matches!(&step, Step::Command(command) if command.needs_memory());
         if needs_memory && !self.has_removed {
             self.check_room(call)?;
+            self.check_database(&step)?;
         }
         let outcome = self.apply(step)?;
         let grown = self.stored_bytes().saturating_sub(self.recording.stored_bytes);
@@ -150,6 +154,15 @@ impl ScriptShard<'_, '_> {
             .bounds
             .shortage(counted, self.now())
             .map_or(Ok(()), |shortage| Err(Abort::Refused(shortage)))
+    }
+
+    /// The flag `allow-oom` does not count here, because any user could lift a limit with it.
+    fn check_database(&self, step: &Step) -> Result<(), Abort> {
+        let grows = |full: &&FullDatabase| matches!(step, Step::Command(command) if command.grows(**full));
+        match self.recording.full_databases.iter().find(grows) {
+            Some(full) => Err(Abort::Refused(Rejection::DatabaseFull(full.database, full.limit))),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the shard has the call's slots. A call without keys, such as KEYS, concerns all slots.
@@ -238,6 +251,7 @@ impl Recording {
             output_bytes: 0,
             scratch: Vec::new(),
             stored_bytes: change.memory_bytes(),
+            full_databases: change.bounds.full_databases(change.keyspace).collect(),
             has_used_key: false,
             // A transaction may begin with other steps than scripts.
             limits: SizeLimits {

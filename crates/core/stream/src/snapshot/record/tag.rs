@@ -78,3 +78,4 @@ pub const STAGED_EDITS: u8 = 69;
 pub const IMAGE_SCRIPT_TIME: u8 = 70;
 pub const MERGED_COLLECTIONS: u8 = 71;
 pub const IMAGE_MERGED_COLLECTIONS: u8 = 72;
+pub const DATABASE_BOUNDS: u8 = 73;

@@ -14,6 +14,7 @@ use rivermark_shards::{Counters, RefusalCause, ScriptRefusal};
 use rivermark_wire::peer::NodeStatus;
 
 use super::leaders::PASSED_OVER;
+use super::limits::{self, USER_LIMIT};
 use super::pins::{PINNED_DISK, PINNED_MEMORY};
 use super::refusals::{self, HINT_PREFIX, RefusalLog};
 
@@ -65,6 +66,7 @@ impl ClientHints {
                 .into_iter()
                 .flatten()
                 .collect();
+        hints.extend(limits::hints(self.cluster.id(), &self.telemetry.limit_uses.all()));
         for Finding { kind, what, advice, .. } in &hints {
             if self.logged.lock().insert(kind.clone()) {
                 tracing::warn!(target: LOG_TARGET, advice, "{what}");
@@ -166,7 +168,7 @@ pub(crate) fn reported<'a>(responses: impl Iterator<Item = &'a NodeStatus>) -> V
         for (node, hints) in [(response.id, &response.hints)].into_iter().chain(of_routers) {
             for hint in hints {
                 let owner = if hint.kind.starts_with(HINT_PREFIX)
-                    || [PASSED_OVER, PINNED_DISK, PINNED_MEMORY].contains(&&*hint.kind)
+                    || [PASSED_OVER, PINNED_DISK, PINNED_MEMORY, USER_LIMIT].contains(&&*hint.kind)
                 {
                     Some(node)
                 } else {

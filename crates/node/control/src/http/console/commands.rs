@@ -6,11 +6,17 @@ use rivermark_inspect::{CommandReply, Entry, Failure, Id};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::{AclCommand, NodeCommand};
 use rivermark_protocol::{Frame, Parsed, ReplyError};
+use rivermark_server::clients::access::Principal;
 use rivermark_server::cluster::standby;
-use rivermark_server::execute::{acl, blocking, exclusive, queue};
+use rivermark_server::execute::{acl, blocking, exclusive, limits, queue};
 use rivermark_server::node::Node;
 
-pub(super) async fn run(node: &Node, spec: &CommandSpec, parsed: Parsed) -> Result<CommandReply, Failure> {
+pub(super) async fn run(
+    node: &Node,
+    caller: &Principal,
+    spec: &CommandSpec,
+    parsed: Parsed,
+) -> Result<CommandReply, Failure> {
     let count = match parsed {
         Parsed::Command(command) => return reply(exclusive::write(node, command).await.map_err(failure)?),
         Parsed::ReadGroup(request) if request.block.is_none() && request.read.streams.len() == 1 => {
@@ -20,6 +26,7 @@ pub(super) async fn run(node: &Node, spec: &CommandSpec, parsed: Parsed) -> Resu
             return Err("over HTTP, XREADGROUP reads one stream and does not block".to_owned().into());
         }
         Parsed::Node(NodeCommand::Queue(request)) => queue::execute(node, request).await.map(number),
+        Parsed::Node(NodeCommand::Limit(command)) => limits::execute(node, caller, command).await.map(number),
         Parsed::Node(NodeCommand::Standby(request)) => {
             match standby::execute(&node.cluster, &node.shards, &*node.health, *request, None).await {
                 Ok(Frame::Map(fields)) => return Ok(numbers(fields)),
@@ -117,6 +124,8 @@ fn failure(error: ReplyError) -> Failure {
         | ReplyError::UserTooLarge
         | ReplyError::UsersTooLarge
         | ReplyError::CannotRemoveDefaultUser => invalid(error),
+        ReplyError::NoSuchUser(_) => Failure::Missing(error.to_string()),
+        ReplyError::LimitsForbidden => Failure::Forbidden(error.to_string()),
         _ => Failure::Unavailable(error.to_string()),
     }
 }

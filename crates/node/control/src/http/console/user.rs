@@ -5,6 +5,7 @@ mod questions;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rivermark_acl::Denial;
 use rivermark_audit::AuditEvent;
@@ -12,6 +13,7 @@ use rivermark_console::backend::{Library, Operation, User};
 use rivermark_inspect::clients::ClientRef;
 use rivermark_inspect::question::AnyQuestion;
 use rivermark_inspect::{CommandReply, Failure, Text};
+use rivermark_protocol::commands::parsed::{ClientCommand, ConnectionCommand};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
 use rivermark_protocol::{Parsed, Request};
 use rivermark_request::Caller;
@@ -71,6 +73,16 @@ impl ConsoleUser {
         }
     }
 
+    /// Unlike the CLIENT KILL USER of a Redis client, this reaches all nodes and routers.
+    async fn close_user(&self, name: Option<&Bytes>) -> Result<CommandReply, Failure> {
+        let name = name.ok_or_else(|| "over HTTP, CLIENT KILL takes only USER and a name".to_owned())?;
+        if self.node.access.accounts().get(name).is_none() {
+            return Err(Failure::Missing(format!("there is no user `{}`", Text::of(name))));
+        }
+        let routers = self.node.health_monitor.known_routers().await;
+        self.query.close_user(Text(name.clone()), routers).await.map(CommandReply::Count)
+    }
+
     fn check_limits(&self, spec: &CommandSpec) -> Result<(), Failure> {
         if spec.flags.contains(CommandFlags::DENYOOM) {
             self.node.data_path.check_limits().map_err(|error| Failure::Unavailable(error.to_string()))?;
@@ -113,7 +125,8 @@ impl User for ConsoleUser {
     fn close_client(&self, client: ClientRef) -> BoxFuture<'_, Result<bool, Failure>> {
         Box::pin(async move {
             let event = self.event("client|kill", &format!("client {} of node {}", client.id, client.node));
-            logged(event, self.query.close_client(client).await)
+            let routers = self.node.health_monitor.known_routers().await;
+            logged(event, self.query.close_client(client, routers).await)
         })
     }
 
@@ -139,7 +152,13 @@ impl User for ConsoleUser {
             let event = self.command_event(db, words);
             let running = async {
                 let (spec, parsed) = self.parse(db, words)?;
-                commands::run(&self.node.data_path, spec, parsed).await
+                if let Parsed::Connection(ConnectionCommand::Client(ClientCommand::Kill(filter))) = &parsed {
+                    return self.close_user(filter.user.as_ref().filter(|_| words.len() == 4)).await;
+                }
+                if spec.is_write() {
+                    self.query.account.meter().admit_write(bytes_of(words)).await;
+                }
+                commands::run(&self.node.data_path, &self.query.account, spec, parsed).await
             };
             logged(event, running.await)
         })
@@ -163,6 +182,7 @@ impl User for ConsoleUser {
             let running = async {
                 let parsed =
                     all.iter().map(|words| Ok(self.parse(db, words)?.1)).collect::<Result<_, Failure>>()?;
+                self.query.account.meter().admit_write(all.iter().map(|words| bytes_of(words)).sum()).await;
                 commands::run_all(&self.node.data_path, parsed).await
             };
             let result = running.await;
@@ -206,6 +226,10 @@ impl User for ConsoleUser {
             logged(event, running.await)
         })
     }
+}
+
+fn bytes_of(words: &[Text]) -> u64 {
+    words.iter().map(|word| word.0.len() as u64).sum()
 }
 
 fn logged<T>(event: Option<AuditEvent>, result: Result<T, Failure>) -> Result<T, Failure> {

@@ -9,6 +9,8 @@ use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords, User, UserRecord,
 use rivermark_protocol::commands::table;
 use rivermark_types::DatabaseIndex;
 
+use super::meter::Meter;
+
 /// A user that clients can log in as.
 #[derive(Debug)]
 pub struct Principal {
@@ -22,6 +24,8 @@ pub struct Principal {
     passwords: Passwords,
     permissions: Permissions,
     encoded_permissions: Bytes,
+    /// It stays when the user's definition changes.
+    meter: Arc<Meter>,
 }
 
 impl Principal {
@@ -39,7 +43,17 @@ impl Principal {
             passwords: user.passwords.clone(),
             permissions: Permissions::of(user),
             encoded_permissions: user.encode_permissions(),
+            meter: Arc::default(),
         }
+    }
+
+    fn continuing(self, former: Option<&Principals>) -> Arc<Self> {
+        let meter = former.and_then(|former| former.current(&self)).map(|same| Arc::clone(&same.meter));
+        Arc::new(Self { meter: meter.unwrap_or_default(), ..self })
+    }
+
+    pub fn meter(&self) -> &Arc<Meter> {
+        &self.meter
     }
 
     pub fn name(&self) -> &Bytes {
@@ -111,13 +125,14 @@ impl Principals {
             let unchanged =
                 former.filter(|former| former.users.get(name).is_some_and(|known| *known == *record));
             let same = unchanged.and_then(|former| former.by_name.get(name));
-            same.cloned().unwrap_or_else(|| Arc::new(Principal::from_record(name, record)))
+            same.cloned().unwrap_or_else(|| Principal::from_record(name, record).continuing(former))
         };
         let by_name: BTreeMap<_, _> =
             users.iter().map(|(name, record)| (name.clone(), compiled(name, record))).collect();
         let default = by_name.get(DEFAULT_USER).cloned();
-        let default = default
-            .unwrap_or_else(|| Arc::new(Principal::new(Bytes::from_static(DEFAULT_USER), initial_default)));
+        let default = default.unwrap_or_else(|| {
+            Principal::new(Bytes::from_static(DEFAULT_USER), initial_default).continuing(former)
+        });
         Self { epoch: users.version(), users: users.clone(), by_name, default }
     }
 
@@ -133,6 +148,12 @@ impl Principals {
     /// The user that every connection starts as.
     pub fn default_user(&self) -> &Arc<Principal> {
         &self.default
+    }
+
+    /// `default` comes first.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Principal>> {
+        std::iter::once(&self.default)
+            .chain(self.by_name.values().filter(|account| account.name != DEFAULT_USER))
     }
 
     pub fn get(&self, name: &[u8]) -> Option<&Arc<Principal>> {

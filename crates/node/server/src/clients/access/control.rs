@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 use rivermark_acl::{Denial, password};
 use rivermark_cluster::users::{Passwords, User};
 use rivermark_cluster::{Topology, Users};
+use rivermark_commands::limit::Owner;
 use rivermark_config::Config;
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::CommandSpec;
@@ -100,6 +101,9 @@ impl Access {
             *accounts = Arc::new(
                 Principals::compile(topology.users(), &self.initial_default, Some(&accounts)).at_epoch(epoch),
             );
+            for account in accounts.all() {
+                account.meter().set_limits(topology.limits_of(&Owner::User(account.name().clone())));
+            }
         }
         Arc::clone(&accounts)
     }

@@ -35,6 +35,15 @@ impl Subscriptions {
         self.names.iter().all(BTreeSet::is_empty)
     }
 
+    pub fn len(&self) -> usize {
+        self.names.iter().map(BTreeSet::len).sum()
+    }
+
+    /// How many subscriptions these names would add.
+    pub fn count_new(&self, topic: Topic, names: &[Bytes]) -> usize {
+        names.iter().filter(|name| !self.names[topic as usize].contains(*name)).collect::<BTreeSet<_>>().len()
+    }
+
     /// Whether any of them gets published messages, besides Sentinel's events.
     pub fn receives(&self) -> bool {
         self.subscribers.is_open(self.client.id)
@@ -50,9 +59,7 @@ impl Subscriptions {
         names: &[Bytes],
         receives: impl Fn(&[u8]) -> Receives,
     ) -> Result<Vec<Frame>, ReplyError> {
-        let new: BTreeSet<&Bytes> =
-            names.iter().filter(|name| !self.names[topic as usize].contains(*name)).collect();
-        if self.names.iter().map(BTreeSet::len).sum::<usize>() + new.len() > SUBSCRIPTIONS_MAX {
+        if self.len() + self.count_new(topic, names) > SUBSCRIPTIONS_MAX {
             return Err(ReplyError::TooManySubscriptions);
         }
         let add = |name: &Bytes| {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use rivermark_commands::script::{ScriptReport, TracedCall};
+use rivermark_commands::script::{ScriptLimit, ScriptReport, TracedCall};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::{resolve, table};
 
+use super::manage;
 use crate::clients::Client;
 use crate::clients::access::{Context, audit};
 use crate::node::Node;
@@ -27,15 +28,34 @@ pub fn take<'a>(node: &Node, client: &Client, outcomes: impl IntoIterator<Item =
                 crossslot(Some([keys.0.name(), keys.1.name()]));
             }
             Outcome::Rejected(Rejection::ScriptCrossesShards { .. }) => crossslot(None),
+            Outcome::Rejected(rejection) if let Some(took) = time_until_abort(node, rejection) => {
+                client.account().meter().add_script(took);
+            }
             _ => {}
         }
     }
 }
 
+/// A script that was ended has no report, so it counts with the time that it was allowed.
+fn time_until_abort(node: &Node, rejection: &Rejection) -> Option<Duration> {
+    let limits = manage::limits(node);
+    let ms = match rejection {
+        Rejection::ScriptExceededCap(ScriptLimit::Time) => manage::extension(node, limits).caps.time_ms,
+        Rejection::ScriptExceeded(_)
+        | Rejection::ScriptExceededInitial(_)
+        | Rejection::ScriptExceededCap(_)
+        | Rejection::ScriptKilled => limits.time_ms,
+        _ => return None,
+    };
+    Some(Duration::from_millis(ms))
+}
+
 fn record(node: &Node, client: &Client, report: &ScriptReport) {
     let telemetry = &node.telemetry;
     for count in &report.counts {
-        if let Some(spec) = table::find_full(&count.name) {
+        if count.name.is_empty() {
+            client.account().meter().add_script(Duration::from_micros(count.micros));
+        } else if let Some(spec) = table::find_full(&count.name) {
             let each = Duration::from_micros(count.micros / count.calls.max(1));
             telemetry.stats.command(spec, count.calls, count.failed, each);
             telemetry.stats.reject(spec, count.rejected);

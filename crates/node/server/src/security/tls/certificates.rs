@@ -149,6 +149,11 @@ impl Certificates {
         self.current.read().nodes.as_ref().map(|nodes| Arc::clone(&nodes.accepting))
     }
 
+    /// For named logins, which have no certificates. `None` without `tls-cluster`.
+    pub fn for_logins(&self) -> Option<Arc<ServerConfig>> {
+        self.between_nodes.then(|| Arc::clone(&self.current.read().browsers))
+    }
+
     /// For connections to other nodes. `None` without `tls-cluster`.
     pub fn for_dialing(&self) -> Option<Arc<ClientConfig>> {
         self.current.read().nodes.as_ref().map(|nodes| Arc::clone(&nodes.dialing))

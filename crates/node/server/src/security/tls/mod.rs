@@ -19,4 +19,5 @@ pub use certificates::Certificates;
 pub use dialer::TlsDialer;
 pub use error::TlsError;
 pub use handshake::{Handshakes, perform};
+pub(crate) use name::server_name;
 pub use peer_check::PeerCheck;

@@ -44,7 +44,7 @@ macro_rules! causes {
 
 causes! {
     MaxClients("maxclients", Finding, "cannot connect, because the node has reached maxclients",
-        "find the program that keeps the connections with CLIENT LIST, or raise `maxclients`"),
+        "find the program that keeps the connections with `rivermark clients` or CLIENT LIST, or raise `maxclients`"),
     AcceptFailure("accept", Finding, "cannot connect, because the node cannot accept connections",
         "raise its limit of open files, or lower `maxclients`"),
     MissedMessages("messages", Finding, "keep losing their subscriptions, because messages do not reach the node",
@@ -66,6 +66,16 @@ causes! {
         "let them read faster, or raise `client-output-buffer-limit` or `maxmemory-clients`"),
     SpoolLimit("spool-limit", Hint, "were disconnected, because their requests or replies could not be spooled",
         "send shorter pipelines, or raise `client-spool-limit` or `maxdisk-clients`"),
+    DatabaseLimit("database-limit", Hint, "cannot add data to a database that has reached a limit",
+        "see `rivermark usage`. Trim or delete its keys, or raise the limit with `rivermark limits set`"),
+    ConnectionLimit("connections", Hint, "cannot connect, because their user has reached its connections limit",
+        "find the program with `rivermark clients`, or raise the limit with `rivermark limits set`"),
+    SubscriptionLimit("subscriptions", Hint, "cannot subscribe, because their user has reached its subscriptions limit",
+        "let the program unsubscribe, or raise the limit with `rivermark limits set`"),
+    WriteRate("write-rate", Hint, "were slowed, because their user has reached its write-rate limit",
+        "let the program write less, or raise the limit with `rivermark limits set`"),
+    ScriptShare("script-share", Hint, "were slowed, because their user has reached its script-share limit",
+        "find the scripts in the slow log, or raise the limit with `rivermark limits set`"),
     Login("login", Hint, "have sent a wrong password, or none", "find them with ACL LOG, and give them the right one"),
     Permission("permission", Hint, "have sent commands that their users may not run", "find the commands with ACL LOG"),
     ProtectedMode("protected-mode", Hint, "on other machines cannot connect, because there is no password",
@@ -84,6 +94,9 @@ impl Cause {
             // A consequence of another error, a normal stop, and the way in which libraries ask whether they need a password.
             Skipped | ShuttingDown | HelloUnauthenticated => return None,
             Overloaded | OutboxFull(_) => Self::Overload,
+            DatabaseFull(..) => Self::DatabaseLimit,
+            UserConnectionLimit(..) => Self::ConnectionLimit,
+            UserSubscriptionLimit(..) => Self::SubscriptionLimit,
             Internal(_) => Self::Failure,
             CommandTooLarge | EntryTooLarge | RangeTooLarge | ReplyTooLarge | StringTooLong
             | TransactionTooLarge | ScriptTooLarge | DumpTooLarge | TooManySubscriptions | ChannelTooLong

@@ -1,15 +1,14 @@
 //! Describes an operator's changes of the metadata for the audit log.
 
-use std::net::SocketAddr;
-
 use rivermark_audit::AuditEvent;
 use rivermark_cluster::archive::ArchiveChange;
 use rivermark_cluster::{Command, NodeState, Outcome};
 
 use crate::error::ProposeError;
+use crate::node::rpc::guest::Caller;
 
 /// `None` for a command that only nodes propose, or that changes nothing.
-pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<AuditEvent> {
+pub(super) fn begin(caller: &Caller, command: &Command) -> Option<AuditEvent> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (action, subject) = match command {
         Command::AddNode(node) => ("cluster add-node", format!("node {} at {}", node.id, node.rpc_address)),
@@ -43,6 +42,9 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         }
         Command::SetDefaultPolicy(policy) => ("xdefault|set", text(&policy.pattern)),
         Command::RemoveDefaultPolicy(pattern) => ("xdefault|del", text(pattern)),
+        Command::SetLimits(limits) => ("xlimit|set", limits.owner.to_string()),
+        Command::SetLogin(login) => ("logins set", format!("{} as {}", login.name, login.role)),
+        Command::RemoveLogin(name) => ("logins delete", name.clone()),
         Command::AddLibraries(change) => {
             ("function|restore", Vec::from_iter(change.libraries.iter().map(|it| &it.name[..])).join(" "))
         }
@@ -71,7 +73,7 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         | Command::RecordConfiguredGoal(_)
         | Command::RecordColocation(_) => return None,
     };
-    Some(AuditEvent::of_operator(address, action, &subject))
+    Some(caller.audit(action, &subject))
 }
 
 pub(super) fn finish(event: AuditEvent, result: &Result<Outcome, ProposeError>) {

@@ -3,6 +3,7 @@
 pub(crate) mod append_handler;
 mod audited;
 pub(crate) mod caller;
+pub(crate) mod guest;
 pub(crate) mod heartbeat_handler;
 pub(crate) mod replica_lookup;
 pub(crate) mod service;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use openraft::raft::TransferLeaderRequest;
-use rivermark_audit::AuditEvent;
-use rivermark_cluster::{Command, Topology};
+use rivermark_cluster::{Command, Outcome, Rejection, Topology};
 use rivermark_store::SnapshotStore;
 use rivermark_tasks::spawn;
 use rivermark_tiering::Fetcher;
@@ -31,6 +30,7 @@ use crate::node::recovery::survivor::Survivor;
 use crate::node::repair::comparison::take_step;
 use crate::node::repair::verification::Verifier;
 use crate::node::rpc::audited;
+use crate::node::rpc::guest::{Caller, Guest};
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
 use crate::node::time::reset_time;
@@ -192,16 +192,26 @@ impl RaftCalls for Service {
         request: Request<wire::ProposeMetadataRequest>,
     ) -> Reply<wire::ProposeMetadataResponse> {
         use wire::propose_metadata_response::{NotLeader, OutcomeUnknown, Overloaded, Result as R};
-        let address = request.remote_addr();
+        let caller = Caller::of(&request);
         let request = request.into_inner();
         self.lookup.shard(request.target)?;
         let command = Command::decode(&request.command);
         let command = command.map_err(|error| Status::invalid_argument(error.to_string()))?;
         // A node logs the commands of its own clients, and an operator's program tries each node until it finds the leader.
-        let is_operator = sender(request.target.as_ref()).node() == NodeId::default();
+        let is_operator =
+            caller.guest.is_some() || sender(request.target.as_ref()).node() == NodeId::default();
         let leads = self.lookup.hosted.get(ShardId::METADATA).is_some_and(|replica| replica.is_leader());
-        let event = if is_operator && leads { audited::begin(address, &command) } else { None };
-        let result = self.metadata.propose_here(&command).await;
+        let event = if is_operator && leads { audited::begin(&caller, &command) } else { None };
+        let is_allowed = match &caller.guest {
+            Some(Guest::Login(login)) => login.role.may_propose(&command),
+            Some(Guest::Unchecked) => false,
+            None => true,
+        };
+        let result = if is_allowed {
+            self.metadata.propose_here(&command).await
+        } else {
+            Ok(Outcome::Rejected(Rejection::LoginForbidden))
+        };
         if let Some(event) = event {
             audited::finish(event, &result);
         }
@@ -251,13 +261,9 @@ impl RaftCalls for Service {
     }
 
     async fn recover(&self, request: Request<wire::RecoverRequest>) -> Reply<wire::RecoverResponse> {
-        let address = request.remote_addr();
+        let caller = Caller::of(&request);
         let wire::RecoverRequest { target, replica, command } = request.into_inner();
-        let event = AuditEvent::of_operator(
-            address,
-            "cluster recover",
-            &format!("shard {}", self.lookup.shard(target)?),
-        );
+        let event = caller.audit("cluster recover", &format!("shard {}", self.lookup.shard(target)?));
         let survivor = Arc::clone(&self.survivor);
         let taken_over = spawn(async move { survivor.take_over(replica.into(), command).await })
             .await
@@ -271,8 +277,7 @@ impl RaftCalls for Service {
         let shard = self.lookup.shard(request.get_ref().target)?;
         let replica = self.lookup.hosted.get(shard).filter(|replica| replica.is_leader());
         let replica = replica.ok_or_else(|| Status::unavailable("not the shard's leader"))?;
-        let event =
-            AuditEvent::of_operator(request.remote_addr(), "cluster reset-time", &format!("shard {shard}"));
+        let event = Caller::of(&request).audit("cluster reset-time", &format!("shard {shard}"));
         let result = reset_time(&replica, &self.view.topology()).await;
         event.finish(result.as_ref().err().map(Status::message));
         result.map(Response::new)
@@ -317,7 +322,15 @@ impl RaftCalls for Service {
         &self,
         request: Request<wire::WatchTopologyRequest>,
     ) -> Reply<Self::WatchTopologyStream> {
-        let updates = updates(&self.discovery, request.into_inner()).await;
+        let guest = Caller::of(&request).guest;
+        // A node says who it is in its request, which a guest must not be able to claim.
+        let request = if guest.is_some() { Default::default() } else { request.into_inner() };
+        let updates = updates(&self.discovery, request).await;
+        if matches!(guest, Some(Guest::Unchecked)) {
+            let versions =
+                updates.map(|update| wire::TopologyUpdate { topology: Default::default(), ..update });
+            return Ok(Response::new(Box::pin(versions.map(Ok))));
+        }
         Ok(Response::new(Box::pin(updates.map(Ok))))
     }
 

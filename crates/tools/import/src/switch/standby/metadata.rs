@@ -1,11 +1,11 @@
-//! Makes a standby's functions, users and default policies equal to those of its source.
+//! Makes a standby's functions, users, limits and default policies equal to those of its source.
 
 use std::collections::BTreeMap;
 
 use redis::{Cmd, cmd};
 use rivermark_standby::Session;
 
-use crate::fault::{Fault, Result};
+use crate::fault::{Fault, Result, if_supported};
 use crate::job::saved::Section;
 use crate::job::{Job, Writer};
 use crate::model::{Info, Key, Name, bytes, count, list};
@@ -20,6 +20,7 @@ pub(super) async fn copy(job: &Job<'_>, live: &Live, session: &Session) -> Resul
     let mut commands = functions(&live.server, &job.target).await?;
     if job.arguments.users {
         commands.extend(users(job, &live.server).await?);
+        commands.extend(limits(job, &live.server).await?);
     }
     if job.arguments.default_policies {
         commands.extend(default_policies(&live.server, &job.target).await?);
@@ -107,6 +108,59 @@ async fn rules_by_user(server: &Server) -> Result<BTreeMap<Name, Vec<Vec<u8>>>> 
         users.insert(Name(words.next().ok_or(Fault::Malformed("the name of a user"))?), words.collect());
     }
     Ok(users)
+}
+
+/// They follow the changes of the users, since a limit needs its user.
+async fn limits(job: &Job<'_>, source: &Server) -> Result<Vec<Cmd>> {
+    let Some((mut wanted, mut present)) =
+        limits_by_owner(source).await?.zip(limits_by_owner(&job.target).await?)
+    else {
+        note_once(job, "Limits are not copied: both sides need this release, and their users need +xlimit.");
+        return Ok(Vec::new());
+    };
+    // A user cannot set its own limits.
+    let own = [b"user".to_vec(), job.target.user().into()];
+    wanted.remove(&own);
+    present.remove(&own);
+    let users = rules_by_user(source).await?;
+    for (owner @ [kind, name], values) in &present {
+        // The limits of a deleted user go with it.
+        if kind == b"db" || users.contains_key(&Name(name.clone())) {
+            wanted
+                .entry(owner.clone())
+                .or_insert_with(|| values.keys().map(|limit| (limit.clone(), 0)).collect());
+        }
+    }
+    let changed = wanted.iter().filter(|(owner, values)| present.get(*owner) != Some(values));
+    Ok(changed
+        .map(|([kind, name], values)| cmd("XLIMIT").arg("SET").arg(kind).arg(name).arg(values).take())
+        .collect())
+}
+
+/// By `db` and an index, or by `user` and a name.
+type LimitsByOwner = BTreeMap<[Vec<u8>; 2], BTreeMap<Vec<u8>, u64>>;
+
+/// `None` if the server or its user cannot list them.
+async fn limits_by_owner(server: &Server) -> Result<Option<LimitsByOwner>> {
+    let reply = match server.send(cmd("XLIMIT").arg("LIST")).await {
+        Err(Fault::Forbidden(_)) => None,
+        reply => if_supported(reply)?,
+    };
+    let Some(reply) = reply else { return Ok(None) };
+    let mut all = LimitsByOwner::new();
+    for row in list(reply)? {
+        let mut info = Info::parse(row)?;
+        let (owner, limits) = match info.optional("db", count)? {
+            Some(index) => ([b"db".to_vec(), index.to_string().into()], &["memory", "disk"][..]),
+            None => (
+                [b"user".to_vec(), info.required("user", bytes)?],
+                &["connections", "subscriptions", "write-rate", "script-share"][..],
+            ),
+        };
+        let values = limits.iter().map(|limit| Ok((limit.as_bytes().to_vec(), info.required(limit, count)?)));
+        all.insert(owner, values.collect::<Result<_>>()?);
+    }
+    Ok(Some(all))
 }
 
 async fn default_policies(source: &Server, target: &Server) -> Result<Vec<Cmd>> {

@@ -244,7 +244,7 @@ fn backoff(option: &'static str, value: Bytes) -> Result<Vec<u64>, ReplyError> {
     steps().map(|step| time(option, step.trim_ascii(), 0..=POLICY_MS_MAX, MILLISECONDS)).collect()
 }
 
-fn bytes(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
+pub(crate) fn bytes(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
     match std::str::from_utf8(&value).map_or(Err(SizeError::Invalid), |text| size::parse(text, Units::Redis))
     {
         Ok(bytes @ ..=BYTES_MAX) => Ok(bytes),

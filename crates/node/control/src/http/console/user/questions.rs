@@ -6,13 +6,15 @@ use rivermark_acl::describe;
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_commands::Outcome;
 use rivermark_console::backend::User;
-use rivermark_inspect::clients::{ClientListing, ClientsRequest, NodeGap};
+use rivermark_inspect::clients::{ClientListing, ClientsRequest};
 use rivermark_inspect::policy::DefaultPolicies;
 use rivermark_inspect::question::{
     AnyQuestion, DeadLettersInStream, PendingIdsRequest, PolicyRequest, ScriptRequest,
 };
+use rivermark_inspect::usage::{Usage, UsageRequest};
 use rivermark_inspect::{Failure, Id, Text, UserRow};
 use rivermark_protocol::{Parsed, ReplyError};
+use rivermark_types::limits::DATABASES;
 
 use super::ConsoleUser;
 use crate::http::console::channels;
@@ -47,28 +49,26 @@ pub(super) async fn answer(user: &ConsoleUser, question: AnyQuestion<'_>) -> Res
             *answer = Some(channels::list(&user.node.pubsub, &query.account, request.pattern).await?)
         }
         AnyQuestion::Users(_, answer) => *answer = Some(users(user)?),
+        AnyQuestion::Usage(_, answer) => *answer = Some(usage(user).await?),
         AnyQuestion::DefaultPolicies(_, answer) => *answer = Some(default_policies(user)?),
     }
     Ok(())
 }
 
 async fn clients(user: &ConsoleUser, request: ClientsRequest) -> Result<ClientListing, Failure> {
-    let wanted = request.node;
-    let (listing, status) =
-        tokio::join!(user.query.clients(request), user.node.health_monitor.cluster_status());
-    // Nodes cannot call a router, since they do not know its RPC address.
-    let routers = status.routers.into_iter().filter(|router| {
-        router.id != user.node.config.node_id && wanted.is_none_or(|node| node == router.id)
-    });
-    let mut listing = listing?;
-    listing.gaps.extend(routers.map(|router| NodeGap {
-        node: router.id,
-        reason: format!(
-            "router {} lists its clients in its own console, at {}",
-            router.id, router.http_address
-        ),
-    }));
-    Ok(listing)
+    user.query.clients(request, user.node.health_monitor.known_routers().await).await
+}
+
+async fn usage(user: &ConsoleUser) -> Result<Usage, Failure> {
+    if !(0..DATABASES).all(|db| user.may(UsageRequest::COMMAND, db, b"")) {
+        return Err(Failure::may_not_run(UsageRequest::COMMAND));
+    }
+    let mut usage = user.node.health_monitor.usage_by_team().await;
+    // Prefixes are parts of the names of keys.
+    for row in usage.databases.iter_mut().filter(|row| !user.may("scan", row.db, b"")) {
+        row.prefixes.clear();
+    }
+    Ok(usage)
 }
 
 async fn pending_ids(
