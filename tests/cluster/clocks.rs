@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rivermark_tests::cluster::{binary, expect_success};
+use rivermark_tests::cluster::{binary, expect_success, http_get};
 use rivermark_tests::{Cluster, Reply, keys};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -74,9 +74,15 @@ fn a_standby_is_not_archived_nor_promoted_while_its_time_is_ahead() {
     // A change of the role is an entry in the shard's log, which takes the wrong time.
     let epoch = run(&cluster, "XSTANDBY INFO").items()[3].clone();
     let Reply::Integer(epoch) = epoch else { panic!("{epoch:?}") };
-    for line in [&format!("XSTANDBY FOLLOW 8 {epoch} east:6379 id all v1"), "DEBUG SET-CLOCK-SKEW 0"] {
-        assert!(!run(&cluster, line).is_error(), "{line}");
-    }
+    let applied = |cluster: &Cluster| {
+        let metrics = http_get(cluster.http_port(0), "/metrics").expect("the node serves its metrics");
+        let is_of_shard = |line: &&str| line.starts_with("rivermark_replica_applied_index{shard=\"1\"}");
+        metrics.lines().find(is_of_shard).expect("the node has the shard").to_owned()
+    };
+    let before = applied(&cluster);
+    assert!(!run(&cluster, &format!("XSTANDBY FOLLOW 8 {epoch} east:6379 id all v1")).is_error());
+    cluster.wait_until("the shard has its new role", |cluster| applied(cluster) != before);
+    assert!(!run(&cluster, "DEBUG SET-CLOCK-SKEW 0").is_error());
     let refusal = |cluster: &Cluster| {
         let output = operator.command(cluster, "promote").output().expect("the binary runs");
         assert!(!output.status.success(), "{output:?}");

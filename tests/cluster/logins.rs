@@ -82,6 +82,12 @@ fn a_login_does_only_what_its_role_allows_until_it_is_revoked() {
     }
     assert_refused(&run(&cluster, &renewed[..40], "backup fourth.backup"), "incomplete or mistyped");
     expect_success(&run(&cluster, &renewed, "backup fourth.backup"));
+    fs::write(cluster.data().join("empty"), "").expect("it is written");
+    let output = run(&cluster, "", "backup fifth.backup --password-file empty");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("empty has no password of a login"),
+        "{output:?}"
+    );
 }
 
 /// The subcommands check the role first, so this calls the nodes directly.
@@ -131,4 +137,33 @@ fn an_archiver_needs_only_a_login_and_the_authority_of_a_cluster_with_tls() {
     });
     archiver.kill().and_then(|()| archiver.wait()).expect("it ends");
     assert!(has_point, "{}", cluster.status(0));
+}
+
+#[test]
+fn an_archiver_reads_a_password_that_is_replaced_while_it_waits_for_its_predecessor() {
+    let cluster = Cluster::start(1, 1);
+    let renew = || {
+        fs::write(cluster.data().join("password"), set(&cluster, "archiver", "backup"))
+            .expect("it is written")
+    };
+    let log = |name: &str| fs::read_to_string(cluster.data().join(name)).expect("it exists");
+    let start = |name: &str| {
+        let mut archiver = command(&cluster, "", "backup --follow archive --password-file password");
+        archiver
+            .stdout(fs::File::create(cluster.data().join(name)).expect("a file"))
+            .spawn()
+            .expect("the binary runs")
+    };
+    let registrations = || log("node-1.log").matches("archive begin").count();
+    renew();
+    let mut first = start("first.log");
+    let has_begun = cluster.poll_until(|_| registrations() == 1);
+    first.kill().and_then(|()| first.wait()).expect("it ends");
+    let mut second = start("second.log");
+    let has_waited = cluster.poll_until(|_| log("second.log").contains("waiting to see"));
+    renew();
+    let before = registrations();
+    let has_taken_over = cluster.poll_until(|_| registrations() > before);
+    second.kill().and_then(|()| second.wait()).expect("it ends");
+    assert_eq!([has_begun, has_waited, has_taken_over], [true; 3], "{}", log("second.log"));
 }

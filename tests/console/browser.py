@@ -81,6 +81,8 @@ class Browser:
         before = self.run("return performance.timeOrigin")
         act()
         self.until(lambda: self.run("return document.readyState == 'complete' && performance.timeOrigin") > before)
+        # A busy machine can cost a shard its leader for a moment. The console then neither previews nor changes.
+        self.until(lambda: "so a preview could be wrong" not in self.text() or self.driver.refresh())
 
     def click(self, label: str) -> None:
         self.leave_by(self.find("a, button", label).click)

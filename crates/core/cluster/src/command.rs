@@ -13,7 +13,7 @@ use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
 use crate::archive::ArchiveChange;
 use crate::colocation::Colocation;
 use crate::goal::{ConfiguredGoal, GoalChange, GoalRequest, Step};
-use crate::logins::NamedLogin;
+use crate::logins::{LoginRole, NamedLogin};
 use crate::recovery::record::Recovery;
 use crate::scripts::{AddLibraries, CachedScript};
 use crate::settings::{Setting, SettingError};
@@ -156,6 +156,27 @@ impl Command {
         matches!(self, Self::SetSettings(values) if values.is_empty())
     }
 
+    /// Whether a named login with this role may propose it.
+    pub fn is_allowed_for(&self, role: LoginRole) -> bool {
+        let is_of_role = match role {
+            LoginRole::Backup => matches!(
+                self,
+                Self::RecordBackup(_) | Self::Archive(ArchiveChange::Forget | ArchiveChange::AcknowledgeLoss)
+            ),
+            LoginRole::Operator => matches!(
+                self,
+                Self::AddNode(_)
+                    | Self::SetNodeState { .. }
+                    | Self::SetReplicas { .. }
+                    | Self::SetGoal(_)
+                    | Self::RequestGoal(_)
+                    | Self::RaiseVersion { .. }
+                    | Self::ResetTime(_)
+            ),
+        };
+        is_of_role || self.is_noop()
+    }
+
     /// The version below which the machine rejects it. Only its proposer checks that of an earlier command.
     pub(crate) fn enforced_version(&self) -> u32 {
         match self {
@@ -243,5 +264,28 @@ impl Command {
             Ok((setting, setting.parse(text)?))
         });
         parsed.collect::<Result<_, _>>().map(Self::SetSettings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_role_proposes_only_its_own_commands_and_never_a_login() {
+        let login = NamedLogin { name: "own".into(), role: LoginRole::Operator, public_key: vec![1] };
+        for (command, expected) in [
+            (Command::noop(), [true, true]),
+            (Command::Archive(ArchiveChange::Forget), [true, false]),
+            (Command::ResetTime(UnixMillis::new(1)), [false, true]),
+            (Command::SetLogin(login), [false, false]),
+            (Command::RemoveLogin("other".into()), [false, false]),
+            (Command::RemoveUsers(Default::default()), [false, false]),
+            (Command::RemoveShard(ShardId::new(1)), [false, false]),
+            (Command::BeginRestore(1), [false, false]),
+        ] {
+            let allowed = [LoginRole::Backup, LoginRole::Operator].map(|role| command.is_allowed_for(role));
+            assert_eq!(allowed, expected, "{command:?}");
+        }
     }
 }

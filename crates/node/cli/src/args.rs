@@ -2,6 +2,7 @@
 
 mod examples;
 mod help;
+pub mod logins;
 mod operate;
 mod passwords;
 mod settings;
@@ -17,7 +18,6 @@ use crate::change::Change;
 use crate::clients::{self, ClientsArguments};
 use crate::context::{self, ContextCommand};
 use crate::inspect::Inspect;
-use crate::logins::{self, LoginsCommand};
 use crate::policy::{Access, DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
 use crate::table::ReportFormat;
 use crate::usage::{self, LimitsCommand};
@@ -134,7 +134,7 @@ pub enum Action {
     Clients(Box<ClientsArguments>),
     /// List, create or revoke the logins with which backups and operators need no cluster secret
     #[command(subcommand, after_help = logins::EXAMPLES)]
-    Logins(Box<LoginsCommand>),
+    Logins(Box<logins::LoginsCommand>),
     /// Save the addresses and credentials of clusters under names
     #[command(subcommand, after_help = context::EXAMPLES)]
     Context(ContextCommand),

@@ -1,9 +1,8 @@
 //! `rivermark logins list | set | delete`.
 
 use anyhow::ensure;
-use clap::{Args, Subcommand, ValueEnum};
 use rivermark_cluster::Command;
-use rivermark_cluster::logins::{LOGIN_NAME_BYTES_MAX, LoginRole, NamedLogin, is_valid_name};
+use rivermark_cluster::logins::{LoginRole, NamedLogin};
 use rivermark_input::ConnectionArguments;
 use rivermark_output::{say, say_err};
 use rivermark_raft::AdminClient;
@@ -12,54 +11,10 @@ use rivermark_types::versions;
 use serde_json::json;
 
 use crate::admin::endpoint;
+use crate::args::logins::{LoginArguments, LoginsCommand, Role};
 use crate::client::Client;
 use crate::operate::rpc::{Needs, operator};
 use crate::table::Table;
-
-pub const EXAMPLES: &str = "\
-Examples:
-  rivermark logins set nightly --role backup > nightly.password
-  rivermark backup --password-file nightly.password sunday.backup
-  rivermark logins delete nightly";
-
-#[derive(Debug, Subcommand)]
-pub enum LoginsCommand {
-    /// List the logins and their roles
-    List {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-        #[command(flatten)]
-        connection: ConnectionArguments,
-    },
-    /// Create a login or replace its password, and print the new password
-    Set {
-        /// What the login may do
-        #[arg(long)]
-        role: Role,
-        #[command(flatten)]
-        login: LoginArguments,
-    },
-    /// Revoke a login, and close its connections
-    Delete(LoginArguments),
-}
-
-#[derive(Debug, Args)]
-pub struct LoginArguments {
-    /// The name of the login in the audit log
-    #[arg(value_parser = name)]
-    name: String,
-    #[command(flatten)]
-    connection: ConnectionArguments,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Role {
-    /// Run `backup`, also as an archiver
-    Backup,
-    /// Run the `cluster` subcommands, except `recover`
-    Operator,
-}
 
 /// # Errors
 /// The cluster cannot be reached with its secret, or refuses the change.
@@ -119,12 +74,4 @@ async fn set(operator: &AdminClient, name: &str, role: Role) -> anyhow::Result<(
         "the password of {name} is not shown again. Use it with --password-file or in RIVERMARK_PASSWORD"
     );
     Ok(())
-}
-
-fn name(text: &str) -> Result<String, String> {
-    if is_valid_name(text) {
-        Ok(text.to_owned())
-    } else {
-        Err(format!("a name has 1 to {LOGIN_NAME_BYTES_MAX} bytes, and no white space"))
-    }
 }

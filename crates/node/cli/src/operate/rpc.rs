@@ -58,7 +58,13 @@ pub async fn operator(
             check_login(&login, &status, needs).await?;
             Arc::new(login)
         }
-        None => dialer(credentials(client, connection).await?)?,
+        None => {
+            // With a user, the password is for a proxy in front of the HTTP port.
+            if let (Some(file), None) = (&connection.password_file, &connection.user) {
+                say_err!("{} has no password of a login, so the cluster secret is used", file.display());
+            }
+            dialer(credentials(client, connection).await?)?
+        }
     };
     Ok(AdminClient::new(dialer, cluster_id, &nodes))
 }
@@ -66,7 +72,9 @@ pub async fn operator(
 /// The nodes enforce the role, but later calls would only report that they do not respond.
 async fn check_login(login: &LoginDialer, status: &ClusterStatus, needs: Needs) -> anyhow::Result<()> {
     let Needs::Role(needed) = needs else {
-        bail!("this command needs the cluster secret, and cannot use the password of a login")
+        bail!(
+            "this command needs the cluster secret, and cannot use a login: leave out --password-file, and unset RIVERMARK_PASSWORD"
+        )
     };
     let mut refusal = None;
     for node in status.nodes.iter().filter(|node| node.reachable) {

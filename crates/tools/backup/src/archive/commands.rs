@@ -49,6 +49,7 @@ pub(crate) async fn follow(
     };
     let started = tokio::select! {
         started = Box::pin(start(&source, path, arguments)) => started,
+        never = Box::pin(source.reconnect_after_failures(connect)) => match never {},
         () = signalled() => exit(),
     };
     let archiver = match started {

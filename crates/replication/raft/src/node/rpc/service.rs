@@ -203,7 +203,7 @@ impl RaftCalls for Service {
         let leads = self.lookup.hosted.get(ShardId::METADATA).is_some_and(|replica| replica.is_leader());
         let event = if is_operator && leads { audited::begin(&caller, &command) } else { None };
         let is_allowed = match &caller.guest {
-            Some(Guest::Login(login)) => login.role.may_propose(&command),
+            Some(Guest::Login(login)) => command.is_allowed_for(login.role),
             Some(Guest::Unchecked) => false,
             None => true,
         };
