@@ -70,7 +70,9 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
             if consumers.is_empty() { groups } else { format!("{groups}\n\n{}", consumers.for_stdout()) }
         })?;
         if selection.format == ReportFormat::Table {
-            for line in listing.rows.iter().flat_map(table::problems) {
+            // Cron mails whatever a check prints, so a check reports only mistakes in policies.
+            let rows = listing.rows.iter().filter(|row| fail_if.is_empty() || row.mismatch.is_some());
+            for line in rows.flat_map(table::problems) {
                 say_err!("rivermark: {line}");
             }
         }
