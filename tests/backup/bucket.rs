@@ -56,6 +56,7 @@ fn backups_go_to_seaweedfs_and_back() {
     signals_abort_the_upload(&setup);
     a_chain_is_written_verified_and_restored(&setup);
     damage_is_found(&setup);
+    nightly_backups_replace_old_ones(&setup);
     an_archive_outlasts_a_store_that_hangs(&setup);
     an_object_is_kept_even_if_it_cannot_be_read(&setup);
     setup.cluster.kill_all();
@@ -187,4 +188,21 @@ fn signals_abort_the_upload(setup: &Setup) {
         assert!(!setup.store.has_upload("backups"));
         assert_eq!(setup.store.try_request("GET", "/backups/interrupted", &[]), None);
     }
+}
+
+fn nightly_backups_replace_old_ones(setup: &Setup) {
+    let [old, other] =
+        ["rivermark-2001-01-01T000000Z.backup", "kept.backup"].map(|name| format!("/backups/nightly/{name}"));
+    for path in [&old, &other] {
+        setup.store.request("PUT", path, b"x");
+    }
+    setup.ends(
+        "backup --into-directory s3://backups/nightly --keep-days 14",
+        0,
+        &format!("deleted s3:/{old}"),
+    );
+    let listed = setup.store.request("GET", "/backups?prefix=nightly/", &[]);
+    let listed = String::from_utf8_lossy(&listed);
+    assert_eq!(listed.matches("<Key>nightly/rivermark-2").count(), 1, "{listed}");
+    assert!(listed.contains("kept.backup") && !listed.contains("2001-01-01"), "{listed}");
 }

@@ -1,6 +1,10 @@
-//! A password that protects less than it seems to is reported.
+//! A password that protects less than it seems to is reported, and one in a file can be changed.
 
-use rivermark_tests::cluster::http_get;
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use rivermark_tests::cluster::{expect_success, http_get};
 use rivermark_tests::keys::run;
 use rivermark_tests::{Cluster, Reply};
 
@@ -45,4 +49,55 @@ fn different_passwords_and_one_that_is_not_in_force_are_reported() {
         http_get(it.http_port(0), "/metrics")
             .is_ok_and(|text| text.contains(r#"hints{kind="password-overridden"} 1"#))
     });
+}
+
+#[test]
+fn a_password_is_changed_through_its_files_without_a_restart() {
+    let mut cluster = Cluster::start(3, 1);
+    let files = tempfile::tempdir().expect("a directory");
+    let [first, second] = ["first", "second"].map(|name| files.path().join(name));
+    fs::write(&first, "old\n").expect("written");
+    for node in 0..3 {
+        cluster.kill(node);
+        cluster.configure(node, |config| {
+            config.insert("requirepass-file".into(), first.display().to_string().into());
+            config.insert("requirepass-second-file".into(), second.display().to_string().into());
+        });
+        cluster.start_again(node);
+    }
+    let accepts = |expected: &[&str]| {
+        cluster.wait_until(&format!("exactly {expected:?} are accepted"), |cluster| {
+            (0..3).all(|node| {
+                let works = |password: &&str| {
+                    !run(&mut cluster.connect(node), &format!("AUTH {password}")).is_error()
+                };
+                ["old", "new"].into_iter().filter(works).eq(expected.iter().copied())
+            })
+        });
+    };
+    accepts(&["old"]);
+    let mut logged_in = cluster.connect(0);
+    run(&mut logged_in, "AUTH old");
+
+    fs::write(&second, "new\r\n").expect("written");
+    accepts(&["old", "new"]);
+    wait_for_hint(&cluster, "a second password is in force on nodes 1, 2, 3");
+
+    fs::write(&first, "\n").expect("written");
+    wait_for_hint(&cluster, "blank or unreadable on nodes 1, 2, 3");
+    fs::remove_file(&first).expect("removed");
+    fs::remove_file(&second).expect("removed");
+    std::thread::sleep(Duration::from_millis(2500));
+    accepts(&["old", "new"]);
+    assert!(run(&mut cluster.connect(1), "DBSIZE").is_error());
+
+    fs::write(&first, "new").expect("written");
+    accepts(&["new"]);
+    assert!(!run(&mut logged_in, "DBSIZE").is_error());
+    cluster.wait_until("the hints are gone", |it| !it.status(0)["hints"].to_string().contains("password"));
+
+    let mut streams = Command::new(rivermark_tests::binary());
+    streams.args(["streams", "--address", &format!("127.0.0.1:{}", cluster.http_port(0))]);
+    assert!(!streams.output().expect("it runs").status.success());
+    expect_success(&streams.env("RIVERMARK_PASSWORD_FILE", &first).output().expect("it runs"));
 }

@@ -6,21 +6,23 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use rivermark_cluster::archive::SILENT_MS_MAX;
 use rivermark_config::Config;
 use rivermark_control::health::doctor::DoctorReport;
 use rivermark_control::health::status::LocalNodeInfo;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
-use rivermark_inspect::status::{ClusterStatus, Health};
+use rivermark_inspect::status::{ClusterStatus, Finding, Health};
 use rivermark_output::say;
 use serde::de::DeserializeOwned;
 
-use crate::args::{HealthArguments, StatusArguments};
+use crate::args::{DoctorArguments, HealthArguments, StatusArguments};
 use crate::client::{Client, Endpoint};
 use crate::table::{ReportFormat, Table};
 
 /// The timeout for every request except `doctor`.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Replicas of many gigabytes take a while to read all their data.
 const DOCTOR_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -42,14 +44,47 @@ pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
 ///
 /// # Errors
 /// The node cannot be reached, or its response is invalid.
-pub async fn doctor(arguments: &StatusArguments) -> anyhow::Result<bool> {
+pub async fn doctor(
+    DoctorArguments { expect_archive, status: arguments }: &DoctorArguments,
+) -> anyhow::Result<bool> {
     let client = Client::open(&arguments.connection, endpoint).await?;
-    let (report, text): (DoctorReport, _) = ask(&client, "/v1/doctor", DOCTOR_TIMEOUT).await?;
+    let missing_archive = if *expect_archive { await_archive(&client).await? } else { None };
+    let (mut report, mut text): (DoctorReport, _) = ask(&client, "/v1/doctor", DOCTOR_TIMEOUT).await?;
+    if let Some(finding) = missing_archive {
+        report.findings.push(finding);
+        report.is_sound = false;
+        text = serde_json::to_string(&report)?;
+    }
     match arguments.format {
         ReportFormat::Json => say!("{text}"),
         ReportFormat::Table => say!("{}", report::doctor(&report)),
     }
     Ok(report.is_sound)
+}
+
+/// The cluster itself knows nothing of an archiver that has never reached it, and tolerates a minute without points.
+async fn await_archive(client: &Client) -> anyhow::Result<Option<Finding>> {
+    let deadline = Instant::now() + ARCHIVE_TIMEOUT;
+    loop {
+        let (status, _): (ClusterStatus, _) = ask(client, "/v1/status", RESPONSE_TIMEOUT).await?;
+        let cause = match &status.archive {
+            None => "none has connected to the cluster",
+            Some(archive) if !archive.start_problem.is_empty() => &archive.start_problem,
+            Some(archive) if !archive.problem.is_empty() => &archive.problem,
+            Some(archive) if archive.archiver_silent_ms > SILENT_MS_MAX => "it is not running",
+            Some(archive) if archive.complete_at_ms.is_none() => "its first point is not complete yet",
+            Some(_) => return Ok(None),
+        };
+        if Instant::now() >= deadline {
+            let what = format!("no archiver is storing points: {cause}");
+            return Ok(Some(Finding::new(
+                "archive-missing",
+                what,
+                "read the output of `rivermark backup --follow`",
+            )));
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 /// The URL that a node advertises for Redis clients.

@@ -143,7 +143,7 @@ pub enum Action {
     Bench(BenchArguments),
     /// Check a cluster: its nodes, leaders and replication lag, and whether all replicas have the same data
     #[command(after_help = DOCTOR_EXAMPLES)]
-    Doctor(StatusArguments),
+    Doctor(DoctorArguments),
     /// Exit 0 if a node is ready to serve (for container health checks)
     #[command(after_help = HEALTH_EXAMPLES)]
     Health(HealthArguments),
@@ -267,6 +267,9 @@ pub struct ServerArguments {
     /// Configuration file in TOML, with any of the settings
     #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
     pub config: Option<PathBuf>,
+    /// Check the settings and exit, without opening the files or ports that they name
+    #[arg(long)]
+    pub check: bool,
     /// Exit when this process exits (set by `rivermark dev`)
     #[arg(long, hide = true)]
     pub parent_pid: Option<i32>,
@@ -303,6 +306,16 @@ pub struct StatusArguments {
     pub exit_code: bool,
     #[command(flatten)]
     pub connection: ConnectionArguments,
+}
+
+/// `rivermark doctor`.
+#[derive(Clone, Debug, Args)]
+pub struct DoctorArguments {
+    /// Count it as a problem if no archiver is storing points, after waiting up to a minute for one
+    #[arg(long)]
+    pub expect_archive: bool,
+    #[command(flatten)]
+    pub status: StatusArguments,
 }
 
 #[cfg(test)]

@@ -330,11 +330,13 @@ pub(crate) fn login_dialer(arguments: &ConnectionArguments) -> anyhow::Result<Op
 fn given_password(arguments: &ConnectionArguments) -> anyhow::Result<Option<Vec<u8>>> {
     let Some(file) = &arguments.password_file else {
         let variable = std::env::var_os("RIVERMARK_PASSWORD").filter(|given| !given.is_empty());
-        return Ok(arguments
-            .password
-            .clone()
-            .map(String::into_bytes)
-            .or(variable.map(OsStringExt::into_vec)));
+        let given =
+            arguments.password.clone().map(String::into_bytes).or(variable.map(OsStringExt::into_vec));
+        if given.is_some() {
+            return Ok(given);
+        }
+        let read = rivermark_input::password::read_file_of_variable().map_err(anyhow::Error::msg)?;
+        return Ok(read.map(String::into_bytes));
     };
     Ok(Some(
         rivermark_input::password::read_file("--password-file", file).map_err(anyhow::Error::msg)?.into(),

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use rivermark_config::{Config, logs};
 use rivermark_control::startup::start;
+use rivermark_output::{say, say_err};
 use rivermark_server::process::disk::{self, WaitOutcome};
 use rivermark_server::process::open_files;
 use rivermark_types::limits::DISK_FREE_BYTES_MIN;
@@ -22,6 +23,13 @@ pub fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
         exit_with_parent(parent)?;
     }
     let config = Config::load(arguments.config.as_deref(), &arguments.settings.0)?;
+    if arguments.check {
+        for variable in Config::unknown_variables() {
+            say_err!("warning: {variable} matches no setting");
+        }
+        say!("the settings are valid");
+        return Ok(ExitCode::SUCCESS);
+    }
     logs::install(&config);
     redis_directory::refuse(&config.data_dir)?;
     open_files::raise_limit(&config)?;

@@ -21,6 +21,7 @@ mod password;
 pub mod redis_conf;
 mod redis_version;
 pub mod rewrite;
+mod router_id;
 pub mod secret;
 mod settings;
 mod sources;
@@ -65,7 +66,7 @@ impl Config {
         given.read_variables(std::env::vars_os())?;
         given.read_flags(flags);
         let (mut config, places) = given.into_config()?;
-        config.check().map_err(|(key, reason)| {
+        config.derive_router_id().and_then(|()| config.check()).map_err(|(key, reason)| {
             let place = places.get(key).cloned();
             ConfigError::Invalid { place, key, reason }
         })?;

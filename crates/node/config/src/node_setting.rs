@@ -206,11 +206,14 @@ macro_rules! settings {
             /// The file that was read, for CONFIG REWRITE.
             #[serde(skip)]
             pub file: Option<PathBuf>,
+            /// What was last read from `requirepass-second-file`.
+            #[serde(skip)]
+            pub second_password: $crate::Live<$crate::Secret>,
         }
 
         impl Default for Config {
             fn default() -> Self {
-                Self { $($($field: $default,)+)+ file: None }
+                Self { $($($field: $default,)+)+ file: None, second_password: $crate::Live::new($crate::Secret::default()) }
             }
         }
 

@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use rivermark_input::text_file;
 
-use super::{Config, Conflict, NodeSetting};
+use super::{Config, Conflict, Secret};
 
 const VARIABLE: &str = "RIVERMARK_REQUIREPASS";
 const FILE_VARIABLE: &str = "RIVERMARK_REQUIREPASS_FILE";
@@ -22,27 +22,57 @@ const LOOKALIKES: [&str; 8] = [
 const FLAG_VARIABLES: [&str; 3] = ["REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"];
 
 impl Config {
-    /// Sets `requirepass` from `requirepass-file`. Only a node does that, because tools that read its configuration may lack the
+    /// Sets the passwords from their files. Only a node does that, because tools that read its configuration may lack the
     /// permission.
     ///
     /// # Errors
-    /// The file cannot be read, or has no password.
-    pub fn read_password_file(&mut self) -> anyhow::Result<()> {
-        let file = self.requirepass_file.clone();
-        if file.as_os_str().is_empty() {
-            return Ok(());
+    /// The errors of [`Self::read_password`] and [`Self::read_second_password`].
+    pub fn read_password_files(&self) -> anyhow::Result<()> {
+        if let Some(password) = self.read_password()? {
+            self.requirepass.set(password);
         }
-        let password = text_file::read_first_line(&file)
+        self.second_password.set(self.read_second_password()?);
+        Ok(())
+    }
+
+    /// `None` if `requirepass-file` is not set.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has no password.
+    pub fn read_password(&self) -> anyhow::Result<Option<Secret>> {
+        let file = &self.requirepass_file;
+        if file.as_os_str().is_empty() {
+            return Ok(None);
+        }
+        let password = text_file::read_first_line(file)
             .with_context(|| format!("cannot read requirepass-file {}", file.display()))?;
         ensure!(
             !password.trim().is_empty(),
             "the first line of requirepass-file {} is blank: write the password there",
             file.display()
         );
-        let setting = NodeSetting::find("requirepass").expect("it is a setting");
-        setting
-            .read(self, &password)
-            .map_err(|refusal| anyhow::anyhow!("requirepass-file: {}", refusal.reason))
+        Ok(Some(Secret::new(password)))
+    }
+
+    /// Empty if there is none.
+    ///
+    /// # Errors
+    /// The file exists, and cannot be read.
+    pub fn read_second_password(&self) -> anyhow::Result<Secret> {
+        let file = &self.requirepass_second_file;
+        if file.try_exists().is_ok_and(|exists| !exists) {
+            return Ok(Secret::default());
+        }
+        let password = text_file::read_first_line(file)
+            .with_context(|| format!("cannot read requirepass-second-file {}", file.display()))?;
+        Ok(if password.trim().is_empty() { Secret::default() } else { Secret::new(password) })
+    }
+
+    /// The passwords of `default` as long as the cluster stores no definition of it. Empty if it needs none.
+    pub fn passwords(&self) -> Vec<String> {
+        let Some(first) = self.requirepass.get().reveal().map(str::to_owned) else { return Vec::new() };
+        let second = self.second_password.get().reveal().filter(|second| *second != first).map(str::to_owned);
+        std::iter::once(first).chain(second).collect()
     }
 
     /// A warning if the environment suggests a password, although there is none. It has no value of a variable.
@@ -59,6 +89,14 @@ impl Config {
     pub(super) fn check_password(&self) -> Result<(), Conflict> {
         if self.requirepass.get().reveal().is_some() && !self.requirepass_file.as_os_str().is_empty() {
             return Err(("requirepass-file", "must be empty if requirepass is set".to_owned()));
+        }
+        let has_first =
+            self.requirepass.get().reveal().is_some() || !self.requirepass_file.as_os_str().is_empty();
+        if !has_first && !self.requirepass_second_file.as_os_str().is_empty() {
+            return Err((
+                "requirepass-second-file",
+                "needs a first password: set requirepass-file too".to_owned(),
+            ));
         }
         Ok(())
     }
@@ -117,9 +155,28 @@ mod tests {
             [("p w\n", Some("p w")), ("\u{feff}\"p\"\r\n", Some("\"p\"")), ("", None), (" \np", None)]
         {
             std::fs::write(&file, text).expect("written");
-            let mut config = Config { requirepass_file: file.path().to_owned(), ..Config::default() };
-            assert_eq!(config.read_password_file().is_ok(), expected.is_some(), "{text:?}");
+            let config = Config { requirepass_file: file.path().to_owned(), ..Config::default() };
+            assert_eq!(config.read_password_files().is_ok(), expected.is_some(), "{text:?}");
             assert_eq!(config.requirepass.get().reveal(), expected);
         }
+    }
+
+    #[test]
+    fn a_second_password_counts_while_its_file_has_one() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("second");
+        let config = Config { requirepass_second_file: file.clone(), ..Config::default() };
+        assert_eq!(config.check_password().expect_err("there is no first").0, "requirepass-second-file");
+        config.requirepass.set(Secret::new("old"));
+        let passwords = || config.read_password_files().map(|()| config.passwords().join(" ")).ok();
+        assert_eq!(passwords().as_deref(), Some("old"));
+        for (text, expected) in [("\u{feff}new\r\n", "old new"), (" \n", "old"), ("old", "old"), ("", "old")]
+        {
+            std::fs::write(&file, text).expect("written");
+            assert_eq!(passwords().as_deref(), Some(expected), "{text:?}");
+        }
+        std::fs::remove_file(&file).expect("removed");
+        std::fs::create_dir(&file).expect("created");
+        assert_eq!(passwords(), None);
     }
 }

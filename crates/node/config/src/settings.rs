@@ -37,6 +37,9 @@ settings! {
     /// The id of this node, unique in the cluster.
     /// Ids start at 1. A node keeps its id when it moves or loses its disk.
     "node-id" node_id: u64 = 1, min(1), flag("N");
+    /// For a router: its IP address, from which it derives its id instead of `node-id`; empty: none.
+    /// It is for routers that share one configuration. Their ids differ if their addresses do in the last 19 bits.
+    "node-id-from-ip" node_id_from_ip: String = String::new(), flag("IP");
     /// Whether this node holds data or only serves clients.
     /// A "replica" holds shards and serves clients. A "router" only serves clients.
     "role" role: Role = Role::Replica, flag("ROLE");
@@ -182,7 +185,11 @@ settings! {
     /// The password of the user "default", as long as ACL SETUSER has not defined that user; empty: none.
     "requirepass" requirepass: Live<Secret> = Live::new(Secret::default());
     /// A file whose first line is that password, instead of `requirepass`.
+    /// It is reloaded on SIGHUP and when it changes. If it becomes blank or unreadable, the password stays in force.
     "requirepass-file" requirepass_file: PathBuf = PathBuf::new(), flag("FILE");
+    /// A file whose first line is a second password of "default", for the time in which clients change to a new one.
+    /// It is reloaded like `requirepass-file`. While it is missing or blank, there is no second password.
+    "requirepass-second-file" requirepass_second_file: PathBuf = PathBuf::new(), flag("FILE");
     /// How many bytes of its replies a client may leave unread before it is disconnected.
     /// Each class of clients has three numbers, as in Redis: a client is disconnected at once if it exceeds the first, or if
     /// it exceeds the second for as many seconds as the third says. 0: no limit. Subscribers have the class "pubsub", all others "normal".

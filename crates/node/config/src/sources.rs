@@ -14,11 +14,12 @@ use crate::redis_conf;
 
 const VARIABLE_PREFIX: &str = "RIVERMARK_";
 /// Variables that the program uses although they are not settings.
-const OTHER_VARIABLES: [&str; 7] = [
+const OTHER_VARIABLES: [&str; 8] = [
     CONFIG_VARIABLE,
     CONTEXT_VARIABLE,
     ADDRESS_VARIABLE,
     "RIVERMARK_PASSWORD",
+    rivermark_input::password::FILE_VARIABLE,
     "RIVERMARK_SOURCE_PASSWORD",
     "RIVERMARK_DEV_BIND",
     "RIVERMARK_DEV_DATA_DIR",

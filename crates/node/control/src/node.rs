@@ -5,6 +5,7 @@ pub(crate) mod colocation;
 pub(crate) mod coordinator;
 pub(crate) mod goal_file;
 pub(crate) mod history_service;
+pub(crate) mod password_files;
 
 use std::sync::Arc;
 

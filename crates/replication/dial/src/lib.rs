@@ -8,17 +8,24 @@
 
 mod attempts;
 pub mod http;
+mod overrides;
 mod resolver;
 mod throttle;
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::LazyLock;
 
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 pub use crate::attempts::Destination;
+use crate::attempts::Unanswered;
+pub use crate::overrides::Override;
 use crate::resolver::Resolver;
 pub use crate::throttle::LogThrottle;
+
+static LOCAL_IP: Mutex<Option<IpAddr>> = Mutex::new(None);
 
 /// Finds the IP addresses of `host:port`.
 ///
@@ -26,6 +33,9 @@ pub use crate::throttle::LogThrottle;
 /// The lookup failed or timed out. The error names the cause and how to fix it.
 pub async fn resolve(address: &str) -> io::Result<Destination> {
     static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::of_system);
+    if let Some(known) = Override::of(address) {
+        return Ok(Destination::new(address, &[known.address()], Unanswered::default()));
+    }
     RESOLVER.resolve(address).await
 }
 
@@ -34,5 +44,12 @@ pub async fn resolve(address: &str) -> io::Result<Destination> {
 /// # Errors
 /// The errors of [`resolve`] and [`Destination::connect`].
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
-    resolve(address).await?.connect().await
+    let stream = resolve(address).await?.connect().await?;
+    *LOCAL_IP.lock() = stream.local_addr().ok().map(|local| local.ip());
+    Ok(stream)
+}
+
+/// This end's address in the latest connection that [`connect`] has made.
+pub fn local_ip() -> Option<IpAddr> {
+    *LOCAL_IP.lock()
 }

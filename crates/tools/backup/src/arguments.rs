@@ -46,7 +46,7 @@ pub struct BackupArguments {
     /// AWS_ENDPOINT_URL for a store other than Amazon S3
     #[arg(value_name = "FILE", required_unless_present_any = ["into_directory", "follow", "list", "forget_archive", "acknowledge_archive_loss"])]
     pub(crate) files: Vec<PathBuf>,
-    /// Write a full backup into this directory, named rivermark-TIME.backup
+    /// Write a full backup into this directory or s3://BUCKET/PREFIX, named rivermark-TIME.backup
     #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "since", "directories", "verify"])]
     pub(crate) into_directory: Option<PathBuf>,
     /// With --into-directory, delete the backups whose names say that they are older than this, once the new one is complete. With

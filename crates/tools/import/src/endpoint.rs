@@ -100,6 +100,9 @@ impl Endpoint {
             Some(file) => password::read_file(&format!("{}password-file", self.side.flag_prefix), file)
                 .map(Some)
                 .map_err(anyhow::Error::msg),
+            None if self.password.is_none() && self.side.name == TARGET.name => {
+                password::read_file_of_variable().map_err(anyhow::Error::msg)
+            }
             None => Ok(self.password.clone()),
         }
     }

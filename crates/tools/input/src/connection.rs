@@ -23,7 +23,7 @@ pub struct ConnectionArguments {
     /// Configuration file of a node, for its address, certificates and secret [env: RIVERMARK_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// User to log in as. The password comes from --password-file, RIVERMARK_PASSWORD or a prompt
+    /// User to log in as. The password comes from --password-file, RIVERMARK_PASSWORD, RIVERMARK_PASSWORD_FILE or a prompt
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
     /// File whose first line is the password

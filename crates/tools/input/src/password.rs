@@ -4,6 +4,18 @@ use std::path::Path;
 
 use crate::text_file;
 
+/// Names a file that takes the place of `RIVERMARK_PASSWORD`. Unlike a variable, a mounted file can change.
+pub const FILE_VARIABLE: &str = "RIVERMARK_PASSWORD_FILE";
+
+/// Returns the first line of the file that [`FILE_VARIABLE`] names, if that is set.
+///
+/// # Errors
+/// The errors of [`read_file`].
+pub fn read_file_of_variable() -> Result<Option<String>, String> {
+    let file = std::env::var_os(FILE_VARIABLE).filter(|file| !file.is_empty());
+    file.map(|file| read_file(FILE_VARIABLE, file.as_ref())).transpose()
+}
+
 /// Returns the first line of the file that a flag names.
 ///
 /// # Errors

@@ -11,8 +11,8 @@ use crate::health::advice;
 use crate::health::monitor::HealthMonitor;
 use crate::health::workload::workloads;
 
-const CREDENTIAL_HINTS: [&str; 4] =
-    ["ignored-password", "open-port", "passwords-differ", "password-overridden"];
+const CREDENTIAL_HINTS: [&str; 5] =
+    ["ignored-password", "open-port", "passwords-differ", "password-overridden", "password-file-unusable"];
 
 /// The output of `GET /v1/doctor` and `rivermark doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

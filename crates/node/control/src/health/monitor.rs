@@ -69,6 +69,7 @@ pub struct HealthMonitor {
     was_time_ahead: AtomicBool,
     /// What `goal-file` held when it was last read; `None` if there is no such setting.
     pub goal_file: Mutex<Option<Result<GoalFile, String>>>,
+    pub has_unusable_password_file: AtomicBool,
     started: Instant,
     /// The cluster's health over successive checks.
     pub health: HealthHistory,
@@ -108,6 +109,7 @@ impl HealthMonitor {
             absences: Mutex::default(),
             was_time_ahead: AtomicBool::new(false),
             goal_file: Mutex::default(),
+            has_unusable_password_file: false.into(),
             started: Instant::now(),
             health,
             events: Events::default(),
@@ -153,7 +155,9 @@ impl HealthMonitor {
     }
 
     fn password(&self) -> Option<wire::ConfiguredPassword> {
-        credentials::describe_password(self.config.requirepass.get().reveal()?, &self.cluster.topology())
+        let described = credentials::describe_password(&self.config.passwords(), &self.cluster.topology())?;
+        let has_unusable_file = self.has_unusable_password_file.load(Relaxed);
+        Some(wire::ConfiguredPassword { has_unusable_file, ..described })
     }
 
     fn sample_load(&self, elapsed: Duration) {

@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 use crate::health::serving;
 use crate::http::{self, console};
 use crate::inspect::ChartCache;
-use crate::node::{Node, Resources, coordinator};
+use crate::node::{Node, Resources, coordinator, password_files};
 use crate::startup::platform::{Listeners, Platform};
 use crate::startup::running::Running;
 use crate::startup::sampling::{Sampler, sample_cpu, sample_disk, sample_pressure, sample_usage};
@@ -38,8 +38,8 @@ const LOG_TARGET: &str = "rivermark_server::startup::start";
 ///
 /// # Errors
 /// An address is in use, or the data directory cannot be used.
-pub async fn start(mut config: Config) -> anyhow::Result<Running> {
-    config.read_password_file()?;
+pub async fn start(config: Config) -> anyhow::Result<Running> {
+    config.read_password_files()?;
     tracing::info!(target: LOG_TARGET, version = rivermark_server::process::version::VERSION, config = %config.redacted(), "starting");
     for variable in Config::unknown_variables() {
         tracing::warn!(target: LOG_TARGET, variable, "ignoring an environment variable that matches no setting");
@@ -55,8 +55,7 @@ pub async fn start(mut config: Config) -> anyhow::Result<Running> {
     for port in config.unreachable_ports() {
         tracing::warn!(target: LOG_TARGET, "{port}");
     }
-    // With TLS, SIGHUP reloads the certificates. Without TLS it does nothing.
-    drop(signal(SignalKind::hangup()).context("cannot install the SIGHUP handler")?);
+    let hangups = signal(SignalKind::hangup()).context("cannot install the SIGHUP handler")?;
     let certificates = Certificates::load(&config)?;
     let listeners = Listeners::open(&config)?;
     let external = (config.external_port != 0).then(|| SocketAddr::new(config.bind, config.external_port));
@@ -86,6 +85,7 @@ pub async fn start(mut config: Config) -> anyhow::Result<Running> {
             running.connections.clone(),
         ));
     }
+    running.services.spawn(password_files::follow(Arc::clone(&running.node), hangups));
     running.services.spawn(initial_nodes::diagnose(Arc::clone(&running.node), dialer));
     running.services.spawn(sample_pressure(Arc::clone(&running.node)));
     running.services.spawn(sample_usage(Arc::clone(&running.node)));

@@ -156,7 +156,7 @@ fn rule_error(error: RuleError) -> ReplyError {
 fn user(access: &Access, topology: &Topology, name: &[u8]) -> Option<User> {
     match topology.users().get(name) {
         Some(record) => Some(record.user.clone()),
-        None => (name == DEFAULT_USER).then(|| access.initial_default().clone()),
+        None => (name == DEFAULT_USER).then(|| access.initial_default()),
     }
 }
 
@@ -164,7 +164,7 @@ fn all(access: &Access, topology: &Topology) -> Vec<(Bytes, User)> {
     let mut all: Vec<_> =
         topology.users().iter().map(|(name, record)| (name.clone(), record.user.clone())).collect();
     if topology.users().get(DEFAULT_USER).is_none() {
-        all.push((Bytes::from_static(DEFAULT_USER), access.initial_default().clone()));
+        all.push((Bytes::from_static(DEFAULT_USER), access.initial_default()));
         all.sort_by(|a, b| a.0.cmp(&b.0));
     }
     all

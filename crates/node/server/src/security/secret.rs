@@ -202,6 +202,10 @@ impl Dialer for SecretDialer {
         })
     }
 
+    fn uses_name_service(&self) -> bool {
+        self.inner.uses_name_service()
+    }
+
     fn sends_pings(&self) -> bool {
         self.inner.sends_pings()
     }

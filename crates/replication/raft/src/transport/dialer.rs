@@ -19,6 +19,11 @@ pub trait Dialer: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(connection)))
     }
 
+    /// Whether [`rivermark_dial`] looks up its addresses.
+    fn uses_name_service(&self) -> bool {
+        false
+    }
+
     /// Whether connections send pings and end if these are not answered.
     fn sends_pings(&self) -> bool {
         true
@@ -47,5 +52,9 @@ impl Dialer for TcpDialer {
             socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
             Ok(Box::new(stream) as Connection)
         })
+    }
+
+    fn uses_name_service(&self) -> bool {
+        true
     }
 }

@@ -1,4 +1,4 @@
-//! A directory of periodic backups, for schedulers that have no shell to name them and to delete old ones.
+//! A directory or a bucket's prefix with periodic backups, for schedulers that have no shell to name them and to delete old ones.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use rivermark_output::{human, say};
 
-use crate::bucket::is_url;
+use crate::bucket::{Prefix, is_url};
 use crate::clock;
 
 const DAY_MS: u64 = 86_400_000;
@@ -18,12 +18,10 @@ pub(crate) struct Series {
 
 impl Series {
     pub(crate) fn open(directory: &Path) -> anyhow::Result<Self> {
-        ensure!(
-            !is_url(directory),
-            "--into-directory takes a local directory. For a bucket, name the object, and expire old ones with a lifecycle rule"
-        );
-        fs::create_dir_all(directory)
-            .with_context(|| format!("cannot create the directory {}", directory.display()))?;
+        if !is_url(directory) {
+            fs::create_dir_all(directory)
+                .with_context(|| format!("cannot create the directory {}", directory.display()))?;
+        }
         Ok(Self { directory: directory.to_owned(), now_ms: clock::now().get() })
     }
 
@@ -35,14 +33,24 @@ impl Series {
     pub(crate) fn prune(&self, keep_days: u32) -> anyhow::Result<()> {
         let oldest = name_at(self.now_ms.saturating_sub(u64::from(keep_days) * DAY_MS));
         let failed = || format!("the backup is complete, but {} cannot be listed", self.directory.display());
+        let bucket =
+            is_url(&self.directory).then(|| Prefix::at(&self.directory)).transpose().with_context(failed)?;
+        let names = match &bucket {
+            Some(prefix) => {
+                prefix.list(None).map(|objects| objects.into_iter().map(|(name, _)| name).collect())
+            }
+            None => file_names(&self.directory),
+        };
         let mut errors = Vec::new();
-        for entry in fs::read_dir(&self.directory).with_context(failed)? {
-            let entry = entry.with_context(failed)?;
-            if entry.file_name().to_str().is_some_and(|name| precedes(name, &oldest)) {
-                match fs::remove_file(entry.path()) {
-                    Ok(()) => say!("deleted {}", entry.path().display()),
-                    Err(error) => errors.push(format!("{}: {error}", entry.path().display())),
-                }
+        for name in names.with_context(failed)?.iter().filter(|name| precedes(name, &oldest)) {
+            let path = self.directory.join(name);
+            let deleted = match &bucket {
+                Some(prefix) => prefix.delete(name),
+                None => fs::remove_file(&path).map_err(Into::into),
+            };
+            match deleted {
+                Ok(()) => say!("deleted {}", path.display()),
+                Err(error) => errors.push(format!("{}: {error:#}", path.display())),
             }
         }
         ensure!(
@@ -52,6 +60,10 @@ impl Series {
         );
         Ok(())
     }
+}
+
+fn file_names(directory: &Path) -> anyhow::Result<Vec<String>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
 /// Names sort by time.

@@ -18,15 +18,26 @@ pub(crate) fn is_default_open(topology: &Topology) -> bool {
     default.is_none_or(|user| user.login == Login::Enabled && user.passwords == Passwords::NoPass)
 }
 
-/// What a node tells the others about its password. `None` until it knows its cluster.
-pub(crate) fn describe_password(clear: &str, topology: &Topology) -> Option<ConfiguredPassword> {
-    let salted = [&topology.cluster_id()?.to_be_bytes(), clear.as_bytes()].concat();
+/// What a node tells the others about its passwords. `None` if it has none, and until it knows its cluster.
+pub(crate) fn describe_password(passwords: &[String], topology: &Topology) -> Option<ConfiguredPassword> {
+    if passwords.is_empty() {
+        return None;
+    }
+    let mut sorted = passwords.to_vec();
+    sorted.sort();
+    let salted = [&topology.cluster_id()?.to_be_bytes(), sorted.join("\n").as_bytes()].concat();
     let fingerprint = u32::from_be_bytes(*password::hash(&salted).0.first_chunk()?);
     let stored = topology.users().get(DEFAULT_USER).map(|record| &record.user);
     let is_overridden = stored.is_some_and(|user| {
-        user.login == Login::Enabled && !password::is_accepted(&user.passwords, clear.as_bytes())
+        let is_accepted = |clear: &String| password::is_accepted(&user.passwords, clear.as_bytes());
+        user.login == Login::Enabled && !passwords.iter().all(is_accepted)
     });
-    Some(ConfiguredPassword { fingerprint, is_overridden })
+    Some(ConfiguredPassword {
+        fingerprint,
+        is_overridden,
+        has_second: passwords.len() > 1,
+        has_unusable_file: false,
+    })
 }
 
 /// The hint about the nodes and routers that anybody can control.
@@ -67,12 +78,12 @@ pub(crate) struct ConfiguredPasswords {
 }
 
 impl ConfiguredPasswords {
-    /// Returns a hint if a password protects less than it seems to, and logs it when it is new.
+    /// Returns the hints about passwords. If one protects less than it seems to, that is logged when it is new.
     pub(crate) fn update(
         &mut self,
         topology: &Topology,
         responses: &BTreeMap<NodeId, Option<NodeStatus>>,
-    ) -> Option<Finding> {
+    ) -> Vec<Finding> {
         self.reports.retain(|node, _| topology.node(NodeId::new(*node)).is_some());
         for router in responses.values().flatten().flat_map(|response| &response.routers) {
             self.reports
@@ -92,7 +103,22 @@ impl ConfiguredPasswords {
             tracing::warn!(target: LOG_TARGET, advice, "{what}");
         }
         self.logged.clone_from(&hint);
-        hint
+        // With another hint, not every node accepts the second password yet.
+        hint.or_else(|| self.second_password()).into_iter().chain(self.unusable_file()).collect()
+    }
+
+    fn second_password(&self) -> Option<Finding> {
+        let nodes = self.nodes_where(|report| report.password.is_some_and(|it| it.has_second))?;
+        let advice = "once all clients use the new password, write it to `requirepass-file`, and then remove the second file";
+        Some(Finding::new("second-password", format!("a second password is in force on {nodes}"), advice))
+    }
+
+    fn unusable_file(&self) -> Option<Finding> {
+        let nodes = self.nodes_where(|report| report.password.is_some_and(|it| it.has_unusable_file))?;
+        let what =
+            format!("a password file is blank or unreadable on {nodes}, so a restart there would fail");
+        let advice = "correct the file that the log names. The previous passwords stay in force until then";
+        Some(Finding::new("password-file-unusable", what, advice))
     }
 
     fn difference(&self) -> Option<Finding> {
@@ -114,7 +140,7 @@ impl ConfiguredPasswords {
         Some(Finding::new(
             "passwords-differ",
             what,
-            "give every node the same `requirepass-file`, and restart it",
+            "give every node the same `requirepass-file` and `requirepass-second-file`. A node reloads them when they change",
         ))
     }
 

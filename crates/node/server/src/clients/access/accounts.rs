@@ -136,6 +136,10 @@ impl Principals {
         Self { epoch: users.version(), users: users.clone(), by_name, default }
     }
 
+    pub(super) fn with_initial_default(&self, initial_default: &User) -> Self {
+        Self::compile(&self.users, initial_default, Some(self)).at_epoch(self.epoch)
+    }
+
     pub(super) fn at_epoch(self, epoch: u64) -> Self {
         Self { epoch, ..self }
     }

@@ -28,8 +28,6 @@ use crate::process::clock::unix_ms;
 pub struct Access {
     config: Arc<Config>,
     cluster: Arc<ClusterHandle>,
-    /// The user `default` for as long as the cluster stores no definition of it.
-    initial_default: User,
     accounts: RwLock<Arc<Principals>>,
     /// ACL LOG.
     pub log: AclLog,
@@ -38,25 +36,20 @@ pub struct Access {
 
 impl Access {
     pub fn new(config: Arc<Config>, cluster: Arc<ClusterHandle>) -> Self {
-        let mut initial_default = User::initial_default();
-        if let Some(clear) = config.requirepass.get().reveal() {
-            initial_default.passwords = Passwords::AnyOf(vec![password::hash(clear.as_bytes())]);
-        }
-        let accounts = Principals::compile(&Users::default(), &initial_default, None);
+        let accounts = Principals::compile(&Users::default(), &initial_default(&config), None);
         let accounts = RwLock::new(Arc::new(accounts));
-        Self {
-            config,
-            cluster,
-            initial_default,
-            accounts,
-            log: AclLog::default(),
-            failed_logins: FailedLogins::default(),
-        }
+        Self { config, cluster, accounts, log: AclLog::default(), failed_logins: FailedLogins::default() }
     }
 
     /// The user `default` for as long as the cluster stores no definition of it.
-    pub fn initial_default(&self) -> &User {
-        &self.initial_default
+    pub fn initial_default(&self) -> User {
+        initial_default(&self.config)
+    }
+
+    /// Puts the passwords that the configuration has now into force. Connections that are logged in stay so.
+    pub fn adopt_passwords(&self) {
+        let mut accounts = self.accounts.write();
+        *accounts = Arc::new(accounts.with_initial_default(&self.initial_default()));
     }
 
     /// The topology to check a request against, and whether its users are recent enough to authenticate against.
@@ -99,7 +92,8 @@ impl Access {
         let mut accounts = self.accounts.write();
         if accounts.epoch() < epoch {
             *accounts = Arc::new(
-                Principals::compile(topology.users(), &self.initial_default, Some(&accounts)).at_epoch(epoch),
+                Principals::compile(topology.users(), &self.initial_default(), Some(&accounts))
+                    .at_epoch(epoch),
             );
             for account in accounts.all() {
                 account.meter().set_limits(topology.limits_of(&Owner::User(account.name().clone())));
@@ -155,6 +149,15 @@ impl Access {
     fn record(&self, client: &Client, attempt: Attempt) {
         self.log.record(attempt, unix_ms(), client.line(), self.config.acllog_max_len.get());
     }
+}
+
+fn initial_default(config: &Config) -> User {
+    let hashes: Vec<_> = config.passwords().iter().map(|clear| password::hash(clear.as_bytes())).collect();
+    let mut user = User::initial_default();
+    if !hashes.is_empty() {
+        user.passwords = Passwords::AnyOf(hashes);
+    }
+    user
 }
 
 /// Copies the prefix of client-supplied text that the ACL log keeps.

@@ -36,6 +36,10 @@ impl Dialer for TlsDialer {
         TcpDialer.connect(address)
     }
 
+    fn uses_name_service(&self) -> bool {
+        TcpDialer.uses_name_service()
+    }
+
     fn secure(&self, address: String, connection: Connection) -> BoxFuture<'static, io::Result<Connection>> {
         let config = self.certificates.for_dialing();
         let last_errors = Arc::clone(&self.last_errors);

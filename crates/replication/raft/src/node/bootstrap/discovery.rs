@@ -30,6 +30,7 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::lifetime::Lifetime;
 use crate::node::options::{InitialCluster, Role};
+use crate::node::peers::source_address;
 use crate::transport::Peers;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -97,6 +98,7 @@ impl Discovery {
             rpc_address: self.own.address.clone(),
             to_member: if are_members && self.role == Role::Replica { peer.get() } else { 0 },
             wants_changes: true,
+            local_ip: source_address::own(&self.peers),
         }
     }
 

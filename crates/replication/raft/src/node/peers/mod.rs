@@ -2,6 +2,7 @@
 
 pub(crate) mod node_info;
 pub(crate) mod probes;
+pub(crate) mod source_address;
 pub(crate) mod states;
 pub(crate) mod topology_cache;
 pub(crate) mod topology_exchange;

@@ -2,6 +2,7 @@
 //! info.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt, stream};
@@ -15,17 +16,20 @@ use crate::node::bootstrap::discovery::Discovery;
 use crate::node::cluster_view::ClusterView;
 use crate::node::leadership::leaders::KnownLeader;
 use crate::node::peers::node_info::NodeInfo;
+use crate::node::peers::source_address;
 
 /// Returns the stream for a process that starts watching this one. It counts as a caller until the stream is dropped.
 pub(crate) async fn updates(
     discovery: &Discovery,
     request: wire::WatchTopologyRequest,
+    source: Option<SocketAddr>,
 ) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
     let form = match request {
         wire::WatchTopologyRequest { wants_changes: true, .. } => Form::Changes,
         wire::WatchTopologyRequest { from_node: 1.., process: 0, .. } => Form::ForEarlierReleases,
         _ => Form::Whole,
     };
+    let following = source_address::follow(&discovery.peers, &request, source);
     let (guard, mut duplicate_at) = discovery.accept(request).await;
     let own = discovery.own.clone();
     let view = Arc::clone(&discovery.view);
@@ -41,7 +45,7 @@ pub(crate) async fn updates(
     watched.topology.mark_changed();
     let changes = stream::unfold(watched, async |mut watched| Some((watched.next().await?, watched)));
     changes.boxed().map(move |update| {
-        let _registered = &guard;
+        let _registered = (&guard, &following);
         wire::TopologyUpdate {
             node: own.node.get(),
             process: own.process,

@@ -323,9 +323,10 @@ impl RaftCalls for Service {
         request: Request<wire::WatchTopologyRequest>,
     ) -> Reply<Self::WatchTopologyStream> {
         let guest = Caller::of(&request).guest;
+        let source = request.remote_addr();
         // A node says who it is in its request, which a guest must not be able to claim.
         let request = if guest.is_some() { Default::default() } else { request.into_inner() };
-        let updates = updates(&self.discovery, request).await;
+        let updates = updates(&self.discovery, request, source).await;
         if matches!(guest, Some(Guest::Unchecked)) {
             let versions =
                 updates.map(|update| wire::TopologyUpdate { topology: Default::default(), ..update });

@@ -105,7 +105,8 @@ fn users(user: &ConsoleUser) -> Result<Vec<UserRow>, Failure> {
         return Err(Failure::may_not_run("acl|list"));
     }
     let topology = user.node.cluster.topology();
-    let mut users = BTreeMap::from([(DEFAULT_USER, user.node.access.initial_default())]);
+    let initial_default = user.node.access.initial_default();
+    let mut users = BTreeMap::from([(DEFAULT_USER, &initial_default)]);
     users.extend(topology.users().iter().map(|(name, record)| (&name[..], &record.user)));
     let rows = users.into_iter().map(|(name, listed)| {
         let line = describe::line(listed);
