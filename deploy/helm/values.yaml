@@ -23,13 +23,16 @@ config: {}
 auth:
   # Whether the user `default` needs a password. The nodes authenticate to each other in any case.
   enabled: true
-  # Empty: generated once.
+  # Empty: generated once. A change restarts no pod, and reaches the nodes within two minutes.
   password: ""
-  # A Secret of your own with the two keys below. Required where the chart is only rendered, as by `helm template` and
-  # Argo CD, because each rendering would generate new secrets.
+  # Also accepted, for the time in which clients change to it.
+  secondPassword: ""
+  # A Secret of your own with the keys below, of which the last is optional. Required where the chart is only rendered, as by
+  # `helm template` and Argo CD, because each rendering would generate new secrets.
   existingSecret: ""
   clusterSecretKey: cluster-secret
   passwordKey: password
+  secondPasswordKey: second-password
 
 tls:
   # Whether clients connect over TLS, on `service.tlsPort`.
@@ -97,10 +100,18 @@ networkPolicy:
   clientsFrom: []
   # Peers that may connect to the HTTP port, such as Prometheus and an ingress controller. Empty: none.
   httpFrom: []
+  # Peers that may connect to the RPC port: pods with a router, as in examples/router-sidecar.yaml. Empty: none.
+  routersFrom: []
 
 podDisruptionBudget:
   # Evictions take one node at a time.
   enabled: true
+
+rollout:
+  # RollingUpdate restarts the pods in turn when their template changes. With OnDelete, a pod changes when you delete it.
+  strategy: RollingUpdate
+  # The revision of the release that skips the checks before a rollout. A number, so that later upgrades are checked again.
+  forceRevision: 0
 
 scaling:
   # Whether a hook empties the surplus nodes before an upgrade or a rollback deletes their pods. Turn it off where the chart is
@@ -113,8 +124,10 @@ scaling:
   force: false
 
 backup:
-  # A CronJob that writes full backups to a volume of its own.
+  # A CronJob that writes full backups.
   enabled: false
+  # s3://BUCKET/PREFIX, with the credentials in `jobs`. Empty: a volume of its own.
+  location: ""
   schedule: "17 3 * * *"
   timeZone: Etc/UTC
   suspend: false
@@ -173,9 +186,11 @@ metrics:
     # The label `cluster` of all metrics. The default is NAMESPACE/NAME. A standby needs another value than its source.
     clusterLabel: ""
     labels: {}
-  # The alerts cover every cluster that a Prometheus scrapes, so enable them in one release only.
   prometheusRule:
     enabled: false
+    # Most alerts cover every cluster that a Prometheus scrapes, so keep them in one release only. The others are about this
+    # release: that all its pods are gone, and that its backups have never succeeded.
+    shared: true
     labels: {}
   # A ConfigMap for the sidecar of Grafana's chart.
   dashboard:
@@ -183,6 +198,14 @@ metrics:
     labels:
       grafana_dashboard: "1"
     annotations: {}
+
+# A pod that mounts the volume of a node at /data, for when that node does not start.
+volumePod:
+  # The node. 0: there is no such pod.
+  node: 0
+  # An image with `sleep`, and the tools that you need. Empty: that of the nodes, which has only /rivermark.
+  image: ""
+  readOnly: true
 
 # The timing of the probes. A node replays its log when it starts, for which it gets an hour.
 probes:
@@ -229,3 +252,6 @@ extraEnv: []
 extraEnvFrom: []
 extraVolumes: []
 extraVolumeMounts: []
+# In the pods of the nodes. They can mount the volumes `data` and `tmp`, and those in `extraVolumes`.
+extraContainers: []
+extraInitContainers: []

@@ -588,3 +588,30 @@ tests:
             exp_annotations:
               summary: "Database 0 is near its memory limit"
               description: "At the limit, its clients are refused or slowed. See `rivermark usage`, and tell its team or raise the limit with `rivermark limits set`."
+
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="rivermark", cluster="gone", instance="a"}', values: 1 stale }
+      - { series: 'up{job="rivermark", cluster="shrunk", instance="a"}', values: 1x9 }
+      - { series: 'up{job="rivermark", cluster="shrunk", instance="b"}', values: 1 stale }
+      - { series: 'up{job="rivermark", cluster="pending", instance="a"}', values: 1x9 }
+      - { series: 'up{job="rivermark", cluster="down", instance="a"}', values: 0x9 }
+      - { series: 'rivermark_cluster_findings{cluster="pending", kind="node-unreachable"}', values: 0 1x9 }
+      - { series: 'rivermark_cluster_findings{cluster="down", kind="node-unreachable"}', values: 0 1x9 }
+    alert_rule_test:
+      - { alertname: RivermarkClusterGone, eval_time: 2m, exp_alerts: [] }
+      - { alertname: RivermarkNodeGone, eval_time: 2m, exp_alerts: [] }
+      - alertname: RivermarkClusterGone
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: "gone" }
+            exp_annotations:
+              summary: "Prometheus has no node left to scrape (cluster gone)"
+              description: "On Kubernetes, describe the pods. If you have removed the cluster, this alert ends after a day."
+      - alertname: RivermarkNodeGone
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: "pending" }
+            exp_annotations:
+              summary: "The other nodes cannot reach a node (cluster pending)"
+              description: "`rivermark cluster status` names it. On Kubernetes, describe its pod."

@@ -13,6 +13,27 @@ groups:
           summary: "Node {{ $labels.instance }} is unreachable{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "The other nodes keep serving their clients. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
 
+      # A pod without an address is no target, so it has no series `up`.
+      - alert: RivermarkNodeGone
+        expr: >-
+          max by (cluster) (rivermark_cluster_findings{kind="node-unreachable"}) > 0
+          unless on (cluster) up{job="rivermark"} == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The other nodes cannot reach a node{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "`rivermark cluster status` names it. On Kubernetes, describe its pod."
+
+      - alert: RivermarkClusterGone
+        expr: >-
+          count by (cluster) (max_over_time(up{job="rivermark"}[1d]))
+          unless on (cluster) up{job="rivermark"}
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus has no node left to scrape{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "On Kubernetes, describe the pods. If you have removed the cluster, this alert ends after a day."
+
       - alert: RivermarkShardWithoutLeader
         expr: max by (cluster, shard) (rivermark_shard_leader_known) == 0
         for: 30s
@@ -62,7 +83,7 @@ groups:
           description: "`rivermark cluster status` names the node, the users and the fix."
 
       - alert: RivermarkCredentialsWrong
-        expr: max by (cluster, kind) (rivermark_cluster_hints{kind=~"open-port|passwords-differ|password-overridden"}) > 0
+        expr: max by (cluster, kind) (rivermark_cluster_hints{kind=~"open-port|passwords-differ|password-overridden|password-file-unusable"}) > 0
         for: 10m
         labels: { severity: warning }
         annotations:

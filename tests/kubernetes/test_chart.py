@@ -8,14 +8,15 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 import yaml
-from containers import IMAGE_VARIABLES, expand
-from control_plane import Resource
-from programs import CHART, HELM, ROOT, binary, issue_certificate, require, run
+from images import VARIABLES as IMAGE_VARIABLES
+from programs import CHART, HELM, ROOT, Resource, binary, issue_certificate, require, run
 
 TEXT = "a\"b' #c: {{ d }} $(POD_NAME) $$ \\ <é>"
 VALUES: dict[str, Resource] = {
     "defaults": {},
     "single": {"nodes": 1, "replication": 1, "auth": {"enabled": False}, "placement": {"zones": "none"}},
+    "job queues": yaml.safe_load((CHART / "examples/job-queues.yaml").read_text()),
+    "previous image": {"image": {"tag": "0.6.0"}, "rollout": {"strategy": "OnDelete"}, "volumePod": {"node": 2}},
     "rendered": {
         "nodes": 5,
         "ipv6": True,
@@ -28,7 +29,10 @@ VALUES: dict[str, Resource] = {
         "nodes": 6,
         "fullnameOverride": "long" * 15,
         "config": {"maxmemory": 8_000_000_000, "lease-reads": True, "metrics-streams": [TEXT], "log-format": "json"},
-        "auth": {"password": TEXT},
+        "auth": {"password": TEXT, "secondPassword": TEXT},
+        "extraContainers": [{"name": "beside", "image": "a", "args": [TEXT]}],
+        "extraInitContainers": [{"name": "before", "image": "b"}],
+        "volumePod": {"node": 1, "image": "busybox", "readOnly": False},
         "commonLabels": {"team": "true"},
         "podAnnotations": {"note": TEXT},
         "service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["192.0.2.0/24"]},
@@ -53,6 +57,11 @@ def render(helm: Path, values: Resource, *flags: str) -> list[Resource]:
     return [manifest for manifest in yaml.safe_load_all(text) if manifest]
 
 
+def expand(text: str, variables: dict[str, str]) -> str:
+    """As a kubelet expands arguments and variables."""
+    return re.sub(r"\$\$|\$\((\w+)\)", lambda found: variables.get(found[1], found[0]) if found[1] else "$", text)
+
+
 def find(manifests: list[Resource], kind: str, component: str = "node") -> Resource:
     labels = {"app.kubernetes.io/component": component}.items()
     (found,) = (m for m in manifests if m["kind"] == kind and labels <= m["metadata"]["labels"].items())
@@ -74,12 +83,14 @@ def test_manifests_are_valid(helm: Path, name: str) -> None:
 @pytest.mark.parametrize("name", VALUES)
 def test_a_node_accepts_its_configuration(helm: Path, name: str, tmp_path: Path) -> None:
     manifests = render(helm, VALUES[name])
-    (container,) = find(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"]
+    container = find(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"][0]
     for mount in container["volumeMounts"]:
         (tmp_path / mount["mountPath"][1:]).mkdir()
     for file, text in find(manifests, "ConfigMap")["data"].items():
         (tmp_path / "config" / file).write_text(text)
     (tmp_path / "secret/cluster-secret").write_text("s" * 32)
+    if (tmp_path / "passwords").exists():
+        (tmp_path / "passwords/password").write_text("password")
     if (tmp_path / "tls").exists():
         issue_certificate(tmp_path / "tls", ["rivermark"])
     fields = {"POD_NAME": "rivermark-1", "RIVERMARK_NODE_ID": "1", "RIVERMARK_ZONE": ""}
@@ -101,6 +112,72 @@ def test_scaling_restarts_no_pod(helm: Path) -> None:
     for values in (VALUES["defaults"], VALUES["rendered"]):
         assert template({**values, "nodes": 3}) == template({**values, "nodes": 9, "shards": 9, "replication": 5})
     assert template({}) != template({"config": {"maxclients": 5}})
+
+
+def test_only_a_password_in_a_variable_restarts_the_pods(helm: Path) -> None:
+    def restarts(old: str, tag: str = "") -> bool:
+        rendered = (render(helm, {"auth": {"password": word}, "image": {"tag": tag}}) for word in (old, f"new{old}"))
+        before, after = (find(manifests, "StatefulSet")["spec"]["template"] for manifests in rendered)
+        return before != after
+
+    assert not restarts("password")
+    assert restarts("password\n")
+    assert restarts("password", "0.6.0")
+
+
+def test_only_listed_routers_reach_the_rpc_port(helm: Path) -> None:
+    def peers(values: Resource) -> list[Resource]:
+        rules = find(render(helm, values), "NetworkPolicy")["spec"]["ingress"]
+        return [peer for rule in rules if {"port": 16379} in rule["ports"] for peer in rule["from"]]
+
+    example = yaml.safe_load((CHART / "examples/router-sidecar.yaml").read_text())
+    kubernetes_validate.validate(example, "1.31", strict=True)
+    router = {"podSelector": {"matchLabels": example["spec"]["template"]["metadata"]["labels"]}}
+    (own,) = peers(VALUES["job queues"])
+    assert peers({"networkPolicy": {"routersFrom": [router]}}) == [own, router]
+
+
+def test_backups_in_a_bucket_need_no_volume(helm: Path) -> None:
+    manifests = render(helm, {"backup": {"enabled": True, "location": "s3://b/nightly"}})
+    assert "PersistentVolumeClaim" not in [manifest["kind"] for manifest in manifests]
+    pod = find(manifests, "CronJob", "backup")["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    assert pod["containers"][0]["args"] == ["backup", "--into-directory", "s3://b/nightly", "--keep-days", "14"]
+    assert "backups" not in [volume["name"] for volume in pod["volumes"]]
+
+
+UP = 'up{job="rivermark", cluster="a"}'
+NO_BACKUP = 'rivermark_backup_last_success_timestamp_seconds{job="rivermark", cluster="a"}'
+CRON_JOB = '{namespace="default", cronjob="rivermark-backup"}'
+FAILED = 'kube_job_failed{namespace="default", job_name="rivermark-backup-1", condition="true"}'
+WATCHED = {UP: 1, NO_BACKUP: 0, f"kube_cronjob_info{CRON_JOB}": 1}
+
+
+@pytest.mark.parametrize(
+    ("series", "minutes", "expected"),
+    [
+        ({'up{job="rivermark", cluster="b"}': 1}, 6, "RivermarkPodsGone"),
+        (WATCHED | {f"kube_cronjob_next_schedule_time{CRON_JOB}": 7 * 86400}, 26 * 60, None),
+        (WATCHED | {f"kube_cronjob_next_schedule_time{CRON_JOB}": 600}, 75, "RivermarkBackupNeverSucceeded"),
+        (WATCHED | {FAILED: 1}, 2, "RivermarkBackupNeverSucceeded"),
+        (WATCHED | {FAILED: 1, f"kube_cronjob_status_last_successful_time{CRON_JOB}": 1}, 2, None),
+        ({UP: 1, NO_BACKUP: 0}, 24 * 60, None),
+        ({UP: 1, NO_BACKUP: 0}, 26 * 60, "RivermarkBackupMissing"),
+    ],
+)
+def test_the_alerts_of_a_release(
+    helm: Path, tmp_path: Path, series: dict[str, int], minutes: int, expected: str | None
+) -> None:
+    require("promtool")
+    metrics = {"serviceMonitor": {"clusterLabel": "a"}, "prometheusRule": {"enabled": True, "shared": False}}
+    manifests = render(helm, {"metrics": metrics, "backup": {"enabled": True}})
+    (rules,) = (manifest["spec"] for manifest in manifests if manifest["kind"] == "PrometheusRule")
+    (tmp_path / "rules.json").write_text(json.dumps(rules))
+    firing = [{"labels": f'{{alertname="{expected}"}}', "value": 1}] if expected else []
+    query = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": f"{minutes}m"}
+    inputs = [{"series": name, "values": f"{value}x{minutes}"} for name, value in series.items()]
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": [query | {"exp_samples": firing}]}
+    (tmp_path / "test.json").write_text(json.dumps({"rule_files": ["rules.json"], "tests": [test]}))
+    run("promtool", "test", "rules", tmp_path / "test.json")
 
 
 def jobs(manifests: list[Resource]) -> set[tuple[str, str | None]]:
@@ -210,6 +287,11 @@ def test_the_default_image_is_this_release() -> None:
         ("auth.password=a,auth.existingSecret=b", "put the password into that Secret"),
         ("auth.password=a,auth.enabled=false", "clients would need no password"),
         ("auth.passwordKey=cluster-secret", "use two keys"),
+        ("auth.secondPassword=a,auth.existingSecret=b", "put the password into that Secret"),
+        ("auth.secondPassword=a,image.tag=0.6.0", "an image later than 0.6.0"),
+        ("auth.secondPasswordKey=password", "a key of its own"),
+        ("backup.location=/backups", "backup.location"),
+        ("rollout.strategy=Recreate", "rollout.strategy"),
         ("tls.enabled=true", "set either tls.existingSecret or"),
         ("metrics.serviceMonitor.enabled=true", "networkPolicy.httpFrom"),
         ("preStopSeconds=60", "terminationGracePeriodSeconds"),

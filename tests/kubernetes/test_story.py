@@ -1,300 +1,259 @@
-"""The life of a release on a real control plane. story.py runs it; the tests build on each other."""
+"""The life of a release on a real Kubernetes. story.py runs it. The tests that take `load` build on each other."""
 
+import re
 import shutil
+import ssl
 import time
+from collections.abc import Iterator
 from pathlib import Path
+from urllib.error import HTTPError
 
-import control_plane
+import images
 import pytest
 import redis
-from control_plane import CORE, NAMESPACE, ZONE_LABEL, Api, ApiError, wait_until
-from kubelet import ZONES
-from programs import ROOT, issue_certificate, run
-from release import WAIT, Load, Release
+from api import CORE, NAMESPACE
+from bucket import ENDPOINT, Bucket, credentials
+from cluster import Cluster
+from load import Load
+from programs import CHART, ROOT, binary, issue_certificate, run, wait_until
+from release import WAIT, Release
 
-VALUES = ["shards=6", "backup.enabled=true", "backup.suspend=true"]
-BRIEFLY = ["--wait", "--timeout=5s"]
-# The commit of the previous release.
-EARLIER_RELEASE = "1b19b6f"
+BRIEFLY = ["--wait", "--timeout=10s"]
+SINGLE = "nodes=1,replication=1,shards=1,preStopSeconds=0"
+EARLIER_COMMIT, EARLIER_VERSION = "1b19b6f", "0.6.0"
+WRONG_IMAGE = '{"spec": {"containers": [{"name": "rivermark", "image": "rivermark:absent"}]}}'
+BUCKET_VALUES = {
+    "jobs": {
+        "extraEnv": [
+            {"name": "AWS_ENDPOINT_URL", "value": ENDPOINT},
+            {"name": "AWS_REGION", "value": "us-east-1"},
+            {"name": "AWS_SHARED_CREDENTIALS_FILE", "value": "/bucket/credentials"},
+        ],
+        "extraVolumes": [{"name": "bucket", "secret": {"secretName": "bucket"}}],
+        "extraVolumeMounts": [{"name": "bucket", "mountPath": "/bucket"}],
+    }
+}
 
 
 @pytest.fixture(scope="module")
-def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Cluster:
     directory = tmp_path_factory.mktemp("kubernetes", numbered=False)
     print(f"\nthe logs are in {directory}")
+    cluster = Cluster(directory)
+    images.import_rivermark(binary(), "test")
+    return cluster
+
+
+@pytest.fixture(scope="module")
+def bucket(cluster: Cluster) -> Bucket:
+    set_secret("bucket", {"credentials": credentials("first-key")})
+    return Bucket(cluster, "first-key")
+
+
+@pytest.fixture(scope="module")
+def bucket_flags(cluster: Cluster, bucket: Bucket) -> list[str]:
+    return [*WAIT, f"--values={cluster.write('bucket.json', BUCKET_VALUES)}"]
+
+
+@pytest.fixture(scope="module")
+def certificates(cluster: Cluster) -> Path:
+    directory = cluster.directory / "certificates"
+    directory.mkdir()
+    renew_certificate(directory)
     return directory
 
 
 @pytest.fixture(scope="module")
-def api(directory: Path) -> Api:
-    return control_plane.start(directory)
-
-
-@pytest.fixture(scope="module")
-def release(api: Api, directory: Path) -> Release:
-    release = Release(api, directory, "rivermark")
-    release.install(*VALUES)
+def release(cluster: Cluster, certificates: Path) -> Release:
+    """It starts with the chart and the image of the previous release."""
+    images.import_rivermark(images.released_binary(EARLIER_COMMIT, cluster.directory), EARLIER_VERSION)
+    run("git", "-C", ROOT, "archive", f"--output={cluster.directory}/chart.tar", EARLIER_COMMIT, "deploy/helm")
+    run("tar", "-C", cluster.directory, "-xf", cluster.directory / "chart.tar")
+    release = Release(cluster, "rivermark")
+    # Routers without certificates can join, and the load needs none.
+    tls = "tls.enabled=true,tls.existingSecret=certificate,tls.allowPlaintext=true,tls.cluster=false"
+    release.install(tls, f"shards=1,image.tag={EARLIER_VERSION}", chart=cluster.directory / "deploy/helm")
     release.settle(3)
     return release
 
 
-def test_the_defaults_need_no_zones(api: Api, directory: Path) -> None:
-    release = Release(api, directory, "rivermark-plain")
-    run("kubectl", "label", "nodes", "--all", f"{ZONE_LABEL}-")
+@pytest.fixture(scope="module")
+def running_load(release: Release) -> Load:
+    load = Load(release)
+    wait_until("all writers work", lambda: all(load.written.values()))
+    return load
+
+
+@pytest.fixture
+def load(running_load: Load) -> Iterator[Load]:
+    yield running_load
+    running_load.check()
+
+
+def set_secret(name: str, values: dict[str, str]) -> None:
+    literals = [f"--from-literal={key}={value}" for key, value in values.items()]
+    manifest = run("kubectl", "create", "secret", "generic", name, *literals, "--dry-run=client", "--output=json")
+    run("kubectl", "apply", "--filename=-", stdin=manifest)
+
+
+def renew_certificate(directory: Path) -> None:
+    domains = [f"{name}-nodes.{NAMESPACE}.svc.cluster.local" for name in ("rivermark", "rivermark-tls")]
+    issue_certificate(directory, [*domains, *(f"*.{domain}" for domain in domains)])
+    set_secret("certificate", {name: (directory / name).read_text() for name in ("ca.crt", "tls.crt", "tls.key")})
+
+
+def start_application(load: Load) -> None:
+    """Applies the example of a router as a sidecar, and runs a worker in the network of each pod."""
+    manifest = (CHART / "examples/router-sidecar.yaml").read_text()
+    manifest = manifest.replace("registry.example.com/worker", images.PAUSE)
+    manifest = manifest.replace("registry.example.com/rivermark", "rivermark:test")
+    run("kubectl", "apply", "--filename=-", stdin=manifest)
+    run("kubectl", "rollout", "status", "deployment/worker", "--timeout=120s")
+    wait_until("the status has both routers", lambda: len(load.release.status()["routers"]) == 2)
+    start_workers(load)
+
+
+def start_workers(load: Load) -> None:
+    routers = run("pgrep", "--full", "^/rivermark server --role router").split()
+    assert len(routers) == 2
+    for process in routers:
+        load.start_worker("127.0.0.1", ["nsenter", f"--net=/proc/{process}/ns/net"])
+
+
+def serves(release: Release) -> bool:
     try:
-        release.install()
-        release.settle(3)
-        release.remove()
-    finally:
-        for machine, zone in ZONES.items():
-            run("kubectl", "label", "node", machine, f"{ZONE_LABEL}={zone}")
+        return release.client().ping()
+    except redis.RedisError:
+        return False
 
 
-@pytest.mark.parametrize(
-    ("name", "mistake", "repair", "nodes"),
-    [
-        ("pending", "nodes=4,placement.zones=required,placement.zoneLabel=absent", "placement.zones=preferred", 4),
-        ("crashing", "nodes=4,config.no-such-setting=1", "nodes=3,config.no-such-setting=null", 3),
-        ("crowded", r"nodeSelector.kubernetes\.io/hostname=machine-0", "nodes=1,replication=1", 1),
-    ],
-    ids=["pending", "crashing", "crowded"],
-)
-def test_an_upgrade_repairs_an_installation(
-    api: Api, directory: Path, name: str, mistake: str, repair: str, nodes: int
-) -> None:
-    release = Release(api, directory, f"rivermark-{name}")
-    with pytest.raises(AssertionError, match="INSTALLATION FAILED"):
-        release.install(mistake, flags=BRIEFLY)
-    release.upgrade(repair)
-    release.settle(nodes)
-    assert not release.jobs("scale")
-    release.remove()
-
-
-def test_one_node_grows_to_three_copies_and_back(api: Api, directory: Path) -> None:
-    release = Release(api, directory, "rivermark-single")
-    release.install("nodes=1,replication=1")
-    uids = release.uids()
-    with Load(release):
-        release.upgrade("nodes=3,replication=3")
-        release.settle(3)
-        assert {len(shard["replicas"]) for shard in release.status()["shards"]} == {3}
-        assert not release.jobs("scale")
-        with pytest.raises(AssertionError, match="pre-upgrade hooks failed"):
-            release.upgrade("nodes=1,replication=1")
-        assert "with a replication of 1" in next(directory.glob(f"{release.name}-scale-*.log")).read_text()
-        release.upgrade("nodes=1,replication=1,scaling.force=true")
-        release.settle(1)
-    assert release.uids() == uids
-    release.remove()
-
-
-def test_a_release_of_the_earlier_chart_grows_and_rolls_back(api: Api, directory: Path, tmp_path: Path) -> None:
-    run("git", "-C", ROOT, "archive", f"--output={tmp_path}/chart.tar", EARLIER_RELEASE, "deploy/helm")
-    run("tar", "-C", tmp_path, "-xf", tmp_path / "chart.tar")
-    release = Release(api, directory, "rivermark-earlier")
-    release.install(chart=tmp_path / "deploy/helm")
-    with Load(release):
-        release.upgrade("nodes=4")
-        release.settle(4)
-        run("helm", "rollback", release.name, *WAIT)
-        release.settle(3)
-    release.remove()
-
-
-def test_a_restore_happens_once(api: Api, directory: Path) -> None:
-    single = "nodes=1,replication=1,backup.enabled=true,backup.schedule=@yearly"
-    source = Release(api, directory, "rivermark-source")
-    source.install(single)
-    source.client(source.endpoints()[1]).xadd("orders", {"item": "book"})
-    assert source.back_up("first")
-    (backup,) = directory.glob("volumes/*/rivermark-*.backup")
-    # So old that the next backup deletes it.
-    old = backup.with_name("rivermark-2001-01-01T000000Z.backup")
-    shutil.copy2(backup, old)
-    shutil.chown(old, backup.stat().st_uid)
-    values = f"{single},backup.persistence.existingClaim={source.name}-backups,restore.extraArgs={{--skip-existing}}"
-
-    release = Release(api, directory, "rivermark-once")
-    release.install(values, f"restore.files={{{old.name}}}")
-    assert release.client(release.endpoints()[1]).delete("orders") == 1
-    jobs = release.jobs("restore")
-    release.upgrade()
-    release.upgrade("restore.files=null")
-    run("helm", "rollback", release.name, "1", *WAIT)
-    assert release.jobs("restore") == jobs
-    assert not release.client(release.endpoints()[1]).exists("orders")
-
-    late = Release(api, directory, "rivermark-late")
-    with pytest.raises(AssertionError, match="INSTALLATION FAILED"):
-        late.install(values, f"restore.files={{{old.name}}},config.no-such-setting=1", flags=BRIEFLY)
-    late.upgrade("config.no-such-setting=null", flags=[*WAIT, "--no-hooks"])
-    assert not late.back_up("too-early")
-    assert "finishes-the-restore" in next(directory.glob("too-early-*.log")).read_text()
-    assert old.exists()
-    late.upgrade()
-    assert late.client(late.endpoints()[1]).xlen("orders") == 1
-    assert late.back_up("after-the-restore")
-    assert release.back_up("after-the-rollback")
-    assert not old.exists()
-    for finished in (late, release, source):
-        finished.remove()
-    shutil.rmtree(backup.parent)
-
-
-def test_nodes_know_their_zones_and_need_a_password(release: Release) -> None:
-    zones = {node: pod["metadata"]["labels"][ZONE_LABEL] for node, pod in release.pods().items()}
-    assert sorted(zones.values()) == ["a", "b", "c"]
-    wait_until("zones are known", lambda: {node["id"]: node["zone"] for node in release.status()["nodes"]} == zones)
-    with pytest.raises(redis.AuthenticationError):
-        redis.Redis(release.endpoints()[1], protocol=2, socket_timeout=60).xlen("orders")
-    run("helm", "test", release.name)
-
-
-def test_scaling_under_load(release: Release) -> None:
-    uids, password = release.uids(), release.password()
-    with Load(release) as load:
-        release.upgrade("nodes=6")
-        release.settle(6)
-        assert not release.jobs("scale")
-        # The remaining nodes never see another number than 6.
-        (release.directory / "stale").touch()
+def accepts(release: Release, password: str) -> set[bool]:
+    def works(address: str) -> bool:
         try:
-            for nodes in (3, 6):
-                release.upgrade(f"nodes={nodes}")
-                release.settle(nodes)
-        finally:
-            (release.directory / "stale").unlink()
-    assert uids.items() <= release.uids().items()
-    assert release.password() == password
-    assert not {1, 2, 3} & set(load.disconnected)
-    assert not load.not_serving
-    assert load.longest_wait < 1
+            return release.client(address, password).ping()
+        except redis.AuthenticationError:
+            return False
+
+    return {works(address) for address in release.endpoints().values()}
 
 
-def test_a_lost_zone_stops_no_shard(release: Release) -> None:
-    nodes = len(release.pods())
-    with Load(release):
-        (release.directory / "down-a").touch()
-        try:
-            wait_until("the zone is down", lambda: len(release.endpoints()) == nodes * 2 // 3)
-            wait_until("all shards have leaders", lambda: release.status()["health"] == "degraded")
-            # Longer than a node stays in service without a majority, and than a command waits for a leader.
-            time.sleep(12)
-            assert len(release.endpoints()) == nodes * 2 // 3
-        finally:
-            (release.directory / "down-a").unlink()
-        release.settle(nodes)
-
-
-def test_a_rollback_removes_nodes(release: Release) -> None:
-    with Load(release):
-        run("helm", "rollback", release.name, "1", *WAIT)
-        release.settle(3)
-
-
-def test_resharding_under_load(release: Release) -> None:
-    def slot_owners() -> int | None:
-        status = release.status()
-        return None if status["goal"] else sum(1 for shard in status["shards"] if shard["slots"])
-
-    uids = release.uids()
-    with Load(release) as load:
-        for shards in (8, 6):
-            release.upgrade(f"shards={shards}")
-            wait_until(f"there are {shards} shards", lambda shards=shards: slot_owners() == shards)
-    assert release.uids() == uids
-    assert not load.not_serving
-
-
-def test_a_rolling_upgrade(release: Release) -> None:
-    uids = release.uids()
-    with Load(release):
-        release.upgrade("config.maxclients=1234")
-        release.settle(3)
-    assert not set(uids.values()) & set(release.uids().values())
-    for address in release.endpoints().values():
-        assert release.client(address).config_get("maxclients") == {"maxclients": "1234"}
-
-
-def test_a_rollback_repairs_a_broken_upgrade(release: Release) -> None:
-    uids = release.uids()
-    with Load(release):
-        with pytest.raises(AssertionError, match="UPGRADE FAILED"):
-            release.upgrade("config.no-such-setting=1", flags=["--wait", "--timeout=15s"])
-        wait_until("only node 3 is out of service", lambda: set(release.endpoints()) == {1, 2})
-        run("helm", "rollback", release.name, *WAIT)
-        release.settle(3)
-    assert [release.uids()[node] for node in (1, 2)] == [uids[1], uids[2]]
-
-
-def test_the_claim_template_is_fixed(release: Release) -> None:
-    with pytest.raises(AssertionError, match="an upgrade cannot change"):
-        release.upgrade("persistence.size=1Ti")
-
-
-def test_an_outage_is_no_broken_installation(release: Release) -> None:
-    uids, outages = release.uids(), [release.directory / f"down-{zone}" for zone in "abc"]
-    for outage in outages:
-        outage.touch()
-    try:
-        wait_until("all nodes are down", lambda: not release.endpoints())
-        release.upgrade(flags=[])
-    finally:
-        for outage in outages:
-            outage.unlink()
+def test_an_upgrade_from_the_previous_release(release: Release, load: Load) -> None:
+    # A node of the previous release ends its blocked workers when it stops, so they need their routers from the start.
+    start_application(load)
+    password, uids = release.secret("password"), release.uids()
+    notes = release.upgrade("image.tag=test", flags=[*WAIT, f"--values={CHART}/examples/job-queues.yaml"])
     release.settle(3)
-    assert release.uids() == uids
-
-
-def test_a_lost_volume_is_filled_again(release: Release) -> None:
-    claim = f"{CORE}/persistentvolumeclaims/data-rivermark-1"
-    before = release.api.call("GET", claim)["metadata"]["uid"]
-    with Load(release):
-        run("kubectl", "delete", "pvc", "data-rivermark-1", "--wait=false")
-        run("kubectl", "delete", "pod", "rivermark-1")
-        release.settle(3)
-    assert release.api.call("GET", claim)["metadata"]["uid"] != before
+    assert "cluster finish-upgrade" in notes
+    assert not set(uids.values()) & set(release.uids().values())
+    assert release.secret("password") == password
+    release.execute("cluster", "finish-upgrade")
+    assert "finish-upgrade" not in release.upgrade()
+    assert "stream-0" in release.execute("streams")
+    with pytest.raises(redis.AuthenticationError):
+        redis.Redis(release.host, protocol=2, socket_timeout=60).xlen("stream-0")
     run("helm", "test", release.name)
 
 
-def test_evictions_take_one_node_at_a_time(release: Release) -> None:
+def test_a_rollout_does_not_wait_for_cached_names(cluster: Cluster, release: Release, load: Load) -> None:
+    seconds = {}
+    for time_to_live in (5, 30):
+        cluster.cache_names_for(time_to_live)
+        seconds[time_to_live] = release.restart()
+        release.settle(3)
+    print(f"\nseconds of a rollout, by the time to live: {seconds}")
+    assert seconds[30] <= seconds[5] + 15
+
+
+def test_deleted_pods_return(release: Release, load: Load) -> None:
     def evict(pod: str) -> object:
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
         return release.api.call("POST", f"{CORE}/pods/{pod}/eviction", eviction)
 
     wait_until("the first eviction is allowed", lambda: evict("rivermark-2"))
-    with pytest.raises(ApiError, match="disruption budget"):
+    with pytest.raises(HTTPError, match="Too Many Requests"):
         evict("rivermark-3")
     release.settle(3)
-
-
-def test_a_failed_hook_deletes_no_pod(release: Release) -> None:
-    release.upgrade("nodes=5")
-    release.settle(5)
-    uids = release.uids()
-    # While node 2 is down, no replica can move to it.
-    outage = release.directory / f"down-{release.pods()[2]['metadata']['labels'][ZONE_LABEL]}"
-    outage.touch()
-    try:
-        wait_until("the zone is down", lambda: len(release.endpoints()) < 5)
-        with pytest.raises(AssertionError, match="pre-upgrade hooks failed"):
-            release.upgrade("nodes=3", "scaling.waitSeconds=3")
-        assert release.uids() == uids
-    finally:
-        outage.unlink()
-    release.upgrade("nodes=5", "scaling.waitSeconds=100")
-    release.settle(5)
-
-
-def test_shrinking_after_kubectl_scale(release: Release) -> None:
-    for replicas in (6, 5):
-        run("kubectl", "scale", "statefulset", release.name, f"--replicas={replicas}")
-    release.upgrade("nodes=3", flags=[*WAIT, "--force-conflicts"])
+    run("kubectl", "delete", "pod", "rivermark-1", "--grace-period=1")
     release.settle(3)
 
 
-def test_the_claim_template_changes_without_a_restart(release: Release) -> None:
+def test_wrong_settings_stop_no_pod(release: Release, load: Load) -> None:
+    uids = release.uids()
+    with pytest.raises(AssertionError, match="pre-upgrade hooks failed") as refusal:
+        release.upgrade("config.maxclient=5")
+    assert "maxclients" in str(refusal.value) + run("kubectl", "logs", "job/rivermark-check")
+    assert "maxclient" not in run("kubectl", "get", "configmap", release.name, "--output=json")
+    with pytest.raises(AssertionError, match="an upgrade cannot change"):
+        release.upgrade("persistence.size=1Ti")
+    assert release.uids() == uids
+
+
+def test_a_rollback_repairs_a_forced_upgrade(release: Release, load: Load) -> None:
+    uids = release.uids()
+    release.upgrade()
+    revision = int(re.findall(r"REVISION: (\d+)", run("helm", "status", release.name))[0])
+    release.upgrade(f"config.maxclient=5,rollout.forceRevision={revision + 1}", flags=[])
+    wait_until("node 3 fails", lambda: "maxclient" in run("kubectl", "logs", "rivermark-3").splitlines()[-1])
+    assert set(release.endpoints()) == {1, 2}
+    run("helm", "rollback", release.name, *WAIT)
+    release.settle(3)
+    assert [release.uids()[node] for node in (1, 2)] == [uids[1], uids[2]]
+
+
+def test_no_second_pod_is_stopped_while_one_is_down(release: Release, load: Load) -> None:
+    run("kubectl", "cordon", "machine")
+    try:
+        run("kubectl", "delete", "pod", "rivermark-1")
+        uids = release.uids()
+        with pytest.raises(AssertionError, match="would restart rivermark-3 while rivermark-1 is not ready"):
+            release.upgrade("config.maxclients=1234")
+        # It restarts nothing.
+        release.upgrade("volumePod.node=1", flags=[])
+        # It makes pod 1 fail for as long as it has this template.
+        run("kubectl", "patch", "pod", "rivermark-1", "--patch", WRONG_IMAGE)
+    finally:
+        run("kubectl", "uncordon", "machine")
+    run("kubectl", "rollout", "status", "deployment/rivermark-volume", "--timeout=120s")
+    rescue = ["/rivermark", "backup", "--folder", "/data/node", "/tmp/rescued.backup"]
+    assert "streams" in run("kubectl", "exec", "deployment/rivermark-volume", "--", *rescue)
+    assert 1 not in release.endpoints()
+
+    release.upgrade("config.maxclients=1234,rollout.strategy=OnDelete,volumePod.node=0", flags=[])
+    assert [release.uids()[node] for node in (2, 3)] == [uids[2], uids[3]]
+    with pytest.raises(AssertionError, match="would restart rivermark-3"):
+        release.upgrade("rollout.strategy=RollingUpdate")
+    run("kubectl", "delete", "pod", "rivermark-1")
+    release.settle(3)
+    release.upgrade("rollout.strategy=RollingUpdate")
+    release.settle(3)
+    for address in release.endpoints().values():
+        assert release.client(address).config_get("maxclients") == {"maxclients": "1234"}
+
+
+def test_scaling_restarts_no_pod(release: Release, load: Load) -> None:
+    uids = release.uids()
+    release.upgrade("nodes=5")
+    release.settle(5)
+    release.upgrade("nodes=4")
+    release.settle(4)
+    # A rollback removes nodes too.
+    revisions = re.findall(r"^(\d+)\s", run("helm", "history", release.name), re.MULTILINE)
+    run("helm", "rollback", release.name, revisions[-3], *WAIT)
+    release.settle(3)
+    assert release.uids() == uids
+
+
+def test_a_lost_volume_is_filled_again(release: Release, load: Load) -> None:
+    claim = f"{CORE}/persistentvolumeclaims/data-rivermark-1"
+    before = release.api.call("GET", claim)["metadata"]["uid"]
+    run("kubectl", "delete", "pvc", "data-rivermark-1", "--wait=false")
+    run("kubectl", "delete", "pod", "rivermark-1")
+    release.settle(3)
+    assert release.api.call("GET", claim)["metadata"]["uid"] != before
+    run("helm", "test", release.name)
+
+
+def test_the_claim_template_changes_without_a_restart(release: Release, load: Load) -> None:
     uids = release.uids()
     run("kubectl", "delete", "statefulset", release.name, "--cascade=orphan")
     release.upgrade("persistence.size=30Gi")
@@ -302,45 +261,164 @@ def test_the_claim_template_changes_without_a_restart(release: Release) -> None:
     assert release.uids() == uids
 
 
-def test_a_new_installation_continues_with_the_volumes(release: Release) -> None:
-    password = release.password()
-    release.client(release.endpoints()[1]).xadd("kept", {"n": 1})
-    zones = [pod["metadata"]["labels"][ZONE_LABEL] for _, pod in sorted(release.pods().items())]
+def test_an_archiver_without_points_fails_the_test(release: Release, load: Load, bucket_flags: list[str]) -> None:
+    release.upgrade("archive.location=s3://absent/archive,archive.every=1s", flags=bucket_flags[2:])
+    with pytest.raises(AssertionError, match="no archiver is storing points"):
+        run("helm", "test", release.name, "--logs")
+    release.upgrade("archive.location=s3://backups/archive,backup.enabled=true,backup.location=s3://backups/nightly")
+    run("helm", "test", release.name, "--logs")
+
+
+def test_the_password_is_changed(release: Release, load: Load) -> None:
+    old, uids = release.secret("password"), release.uids()
+    release.upgrade("auth.secondPassword=the-new-password")
+    wait_until("the status says so", lambda: "a second password is in force" in release.execute("cluster", "status"))
+    assert accepts(release, old) == accepts(release, "the-new-password") == {True}
+    load.stop_workers()
+    load.password = "the-new-password"
+    start_workers(load)
+    release.upgrade("auth.password=the-new-password,auth.secondPassword=")
+    wait_until("the old one is refused", lambda: accepts(release, old) == {False})
+    assert "stream-0" in release.execute("streams")
+    assert release.uids() == uids
+
+
+def test_the_certificate_is_renewed(release: Release, load: Load, certificates: Path) -> None:
+    renew_certificate(certificates)
+    renewed = ssl.PEM_cert_to_DER_cert((certificates / "tls.crt").read_text())
+
+    def served(address: str) -> bytes:
+        return ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate((address, 6380), timeout=10))
+
+    wait_until("all nodes have it", lambda: {served(address) for address in release.endpoints().values()} == {renewed})
+
+
+def test_the_cluster_secret_and_the_key_of_the_bucket_are_changed(release: Release, load: Load, bucket: Bucket) -> None:
+    old, new = release.secret("cluster-secret"), "a-new-secret-for-the-cluster"
+    for secret in (f"{old} {new}", new):
+        release.api.call("PATCH", f"{CORE}/secrets/{release.name}", {"stringData": {"cluster-secret": secret}})
+        release.restart()
+        if secret != new:
+            # Routers read it only when they start, like nodes.
+            load.stop_workers()
+            run("kubectl", "delete", "deployment/worker", "--cascade=foreground")
+            start_application(load)
+    release.settle(3)
+    bucket.replace_key("second-key")
+    set_secret("bucket", {"credentials": credentials("second-key")})
+    changed = time.time()
+    wait_until("there is a new point", lambda: release.status()["archive"]["complete_at_ms"] > (changed + 3) * 1000)
+    assert release.back_up("nightly").startswith("Succeeded")
+    assert "<Key>nightly/rivermark-" in bucket.request("GET", "?prefix=nightly/")
+    run("helm", "test", release.name, "--logs")
+
+
+def test_a_new_installation_continues_with_the_volumes(release: Release, running_load: Load) -> None:
+    running_load.stop()
+    stopped = time.time()
+    wait_until("there is a last point", lambda: release.status()["archive"]["complete_at_ms"] > stopped * 1000)
+    run("kubectl", "delete", "deployment/worker")
     run("helm", "uninstall", release.name)
     wait_until("the pods are gone", lambda: not release.pods())
     # The values for Argo CD, and for Kubernetes before 1.35.
-    listed = [f"listed-{zone}" for zone in zones]
-    release.install(*VALUES, "scaling.hook=false", f"placement.nodeZones={{{','.join(listed)}}}")
+    release.install("shards=1,persistence.size=30Gi,scaling.hook=false,placement.nodeZones={a,b,c}")
     release.settle(3)
-    assert release.password() == password
-    assert release.client(release.endpoints()[2]).xlen("kept") == 1
-    wait_until("the zones are the listed ones", lambda: [node["zone"] for node in release.status()["nodes"]] == listed)
+    wait_until("the Service has its new address", lambda: serves(release))
+    running_load.check_streams(release, running_load.written)
+    wait_until("the zones are known", lambda: [node["zone"] for node in release.status()["nodes"]] == ["a", "b", "c"])
+    release.remove()
 
 
-def test_a_backup_is_restored_into_a_release_with_tls(release: Release, tmp_path: Path) -> None:
-    release.client(release.endpoints()[1]).xadd("orders", {"item": "book"})
-    run("kubectl", "create", "job", "backup-now", "--from=cronjob/rivermark-backup")
-    run("kubectl", "wait", "--for=condition=Complete", "job/backup-now", "--timeout=60s")
-    (backup,) = release.directory.glob("volumes/*/rivermark-*.backup")
-    run("helm", "uninstall", release.name)
-
-    domain = f"rivermark-tls-nodes.{NAMESPACE}.svc.cluster.local"
-    issue_certificate(tmp_path, [domain, f"*.{domain}"])
-    files = [f"--from-file={tmp_path / name}" for name in ("ca.crt", "tls.crt", "tls.key")]
-    run("kubectl", "create", "secret", "generic", "certificate", *files)
-    restored = Release(release.api, release.directory, "rivermark-tls")
-    # More nodes than replicas, so that some have to join while Helm waits.
+def test_the_archive_is_restored_with_tls(
+    cluster: Cluster, running_load: Load, bucket_flags: list[str], certificates: Path
+) -> None:
+    restored = Release(cluster, "rivermark-tls")
+    # More nodes than replicas, so that one has to join while Helm waits.
     restored.install(
-        "nodes=4,tls.enabled=true,tls.existingSecret=certificate",
-        f"backup.persistence.existingClaim=rivermark-backups,restore.files={{{backup.name}}}",
+        "nodes=4,tls.enabled=true,tls.existingSecret=certificate,tls.allowPlaintext=true",
+        "restore.files={s3://backups/archive},restore.extraArgs={--archive}",
+        flags=bucket_flags,
     )
     restored.settle(4)
-    tls = {"ssl": True, "ssl_ca_certs": str(tmp_path / "ca.crt"), "ssl_check_hostname": False}
-    address = restored.endpoints()[4]
-    assert redis.Redis(address, 6380, password=restored.password(), socket_timeout=60, **tls).xlen("orders") == 1
-    with pytest.raises(redis.ConnectionError):
-        restored.client(address).ping()
+    running_load.check_streams(restored, running_load.written)
+    tls = {"port": 6380, "ssl": True, "ssl_ca_certs": str(certificates / "ca.crt"), "ssl_check_hostname": False}
+    assert restored.client(**tls).xlen("stream-0") == running_load.written["stream-0"]
     with pytest.raises(AssertionError, match="cannot change cluster-tls"):
         restored.upgrade("tls.cluster=false")
-    restored.upgrade("nodes=3", "restore.files=null")
-    assert [node["id"] for node in restored.status()["nodes"]] == [1, 2, 3]
+    # With TLS too, the others find a new pod before its name leads to it.
+    run("kubectl", "delete", "pod", "rivermark-tls-2")
+    restored.settle(4)
+    assert "using the address from which it calls" in run("kubectl", "logs", "rivermark-tls-1")
+    restored.remove()
+
+
+@pytest.mark.parametrize(
+    ("name", "mistake"),
+    [("pending", "placement.machines=required"), ("crashing", "config.no-such-setting=1")],
+    ids=["pending", "crashing"],
+)
+def test_an_upgrade_repairs_an_installation(cluster: Cluster, name: str, mistake: str) -> None:
+    release = Release(cluster, f"rivermark-{name}")
+    with pytest.raises(AssertionError, match="INSTALLATION FAILED"):
+        release.install(mistake, flags=BRIEFLY)
+    release.upgrade("placement.machines=preferred,config.no-such-setting=null")
+    release.settle(3)
+    assert not release.jobs("scale")
+    release.remove()
+
+
+def test_one_node_grows_to_three_copies_and_back(cluster: Cluster) -> None:
+    release = Release(cluster, "rivermark-single")
+    container = f"image={images.PAUSE},name=extra,securityContext.allowPrivilegeEscalation=false"
+    container += ",securityContext.capabilities.drop={ALL}"
+    release.install(SINGLE, *(f"extraContainers[0].{field}" for field in container.split(",")))
+    uids = release.uids()
+    assert len(release.pods()[1]["status"]["containerStatuses"]) == 2
+    release.client().xadd("orders", {"item": "book"})
+    release.upgrade("nodes=3,replication=3,shards=2")
+    release.settle(3)
+    assert [len(shard["replicas"]) for shard in release.status()["shards"] if shard["slots"]] == [3, 3]
+    with pytest.raises(AssertionError, match="pre-upgrade hooks failed"):
+        release.upgrade("nodes=1,replication=1")
+    assert "with a replication of 1" in run("kubectl", "logs", f"job/{release.name}-scale", "--all-containers")
+    assert len(release.endpoints()) == 3
+    release.upgrade("nodes=1,replication=1,scaling.force=true")
+    release.settle(1)
+    assert release.uids() == uids
+    assert release.client().xlen("orders") == 1
+    release.remove()
+
+
+def test_a_restore_happens_once(cluster: Cluster) -> None:
+    single = f"{SINGLE},backup.enabled=true,backup.schedule=@yearly"
+    source = Release(cluster, "rivermark-source")
+    source.install(single)
+    source.client().xadd("orders", {"item": "book"})
+    assert source.back_up("first").startswith("Succeeded")
+    (backup,) = cluster.directory.glob("volumes/*/rivermark-*.backup")
+    # So old that the next backup deletes it.
+    old = backup.with_name("rivermark-2001-01-01T000000Z.backup")
+    shutil.copy2(backup, old)
+    shutil.chown(old, backup.stat().st_uid)
+    values = f"{single},backup.persistence.existingClaim={source.name}-backups,restore.extraArgs={{--skip-existing}}"
+
+    release = Release(cluster, "rivermark-once")
+    release.install(values, f"restore.files={{{old.name}}}")
+    assert release.client().delete("orders") == 1
+    jobs = release.jobs("restore")
+    release.upgrade()
+    release.upgrade("restore.files=null")
+    run("helm", "rollback", release.name, "1", *WAIT)
+    assert release.jobs("restore") == jobs
+    assert not release.client().exists("orders")
+
+    late = Release(cluster, "rivermark-late")
+    with pytest.raises(AssertionError, match="INSTALLATION FAILED"):
+        late.install(values, f"restore.files={{{old.name}}},config.no-such-setting=1", flags=BRIEFLY)
+    late.upgrade("config.no-such-setting=null", flags=[*WAIT, "--no-hooks"])
+    assert re.match(r"Failed: .*finishes-the-restore", late.back_up("too-early"), re.DOTALL)
+    assert old.exists()
+    late.upgrade()
+    assert late.client().xlen("orders") == 1
+    assert late.back_up("after-the-restore").startswith("Succeeded")
+    assert not old.exists()

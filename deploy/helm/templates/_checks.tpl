@@ -17,6 +17,15 @@
 {{- if eq $values.auth.passwordKey $values.auth.clusterSecretKey }}
 {{- fail "auth.passwordKey equals auth.clusterSecretKey, so every client could act as a node: use two keys" }}
 {{- end }}
+{{- if has (include "rivermark.secondPasswordKey" .) (list $values.auth.passwordKey $values.auth.clusterSecretKey) }}
+{{- fail "auth.secondPasswordKey equals another key of the Secret: give it a key of its own" }}
+{{- end }}
+{{- if and $values.auth.secondPassword $values.auth.existingSecret }}
+{{- fail "auth.secondPassword has no effect with auth.existingSecret: put the password into that Secret, under auth.secondPasswordKey" }}
+{{- end }}
+{{- if and $values.auth.secondPassword (not (include "rivermark.mountsPassword" .)) }}
+{{- fail "auth.secondPassword needs auth.enabled, an image later than 0.6.0, and a first password without a line break" }}
+{{- end }}
 {{- with $values.tls }}
 {{- if and .enabled (eq (empty .existingSecret) (empty .certManager.issuerRef)) }}
 {{- fail "tls.enabled needs one source of certificates: set either tls.existingSecret or tls.certManager.issuerRef" }}
@@ -31,7 +40,7 @@
 {{- if le (int $values.terminationGracePeriodSeconds) (int $values.preStopSeconds) }}
 {{- fail "a node would be killed before it transfers its leadership: set terminationGracePeriodSeconds well above preStopSeconds" }}
 {{- end }}
-{{- if and (include "rivermark.restoresFromVolume" .) (not $values.backup.enabled) (not $values.backup.persistence.existingClaim) }}
+{{- if and (include "rivermark.restoresFromVolume" .) (or $values.backup.location (not $values.backup.enabled)) (not $values.backup.persistence.existingClaim) }}
 {{- fail "restore.files names a file, but there is no backup volume: set backup.persistence.existingClaim, or use s3://BUCKET/KEY" }}
 {{- end }}
 {{- if and (hasPrefix "/" ($values.archive.location | default "")) (not $values.jobs.extraVolumeMounts) }}

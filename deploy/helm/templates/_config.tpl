@@ -34,3 +34,21 @@ initial-nodes = [
 {{- end }}
 ]
 {{- end }}
+
+{{/* The configuration files of the nodes, as the data of a ConfigMap. */}}
+{{- define "rivermark.configFiles" -}}
+{{- $config := printf "%s\n%s" (include "rivermark.config" .) (include "rivermark.bootstrap" .) }}
+{{- with $zones := .Values.placement.nodeZones }}
+{{- /* All pods share one template and the image has no shell, so each selects its zone by the name of a file. */}}
+{{- range $index := until (int $.Values.nodes) }}
+node-{{ add1 $index }}.toml: |
+  {{- $config | nindent 2 }}
+  {{- if lt $index (len $zones) }}
+  zone = {{ index $zones $index | toJson }}
+  {{- end }}
+{{- end }}
+{{- else }}
+rivermark.toml: |
+  {{- $config | nindent 2 }}
+{{- end }}
+{{- end }}

@@ -43,6 +43,23 @@ What the release looks like before this upgrade, as YAML. Without an API server,
 {{ if has .Values.image.tag (list "0.3.0" "v0.3.0") }}true{{ end }}
 {{- end }}
 
+{{/* Whether the values ask for an image that neither reloads passwords, nor has the checks that the hooks run. */}}
+{{- define "rivermark.pinsImageWithoutChecks" -}}
+{{ if regexMatch "^v?0\\.[3-6]\\.0$" (.Values.image.tag | default "") }}true{{ end }}
+{{- end }}
+
+{{/*
+Whether nodes read the password from a file. Otherwise it stays in a variable, which is also the case for a password that is not
+one line: a node would read only its first line, while clients send all of it.
+*/}}
+{{- define "rivermark.mountsPassword" -}}
+{{- if and .Values.auth.enabled (not (include "rivermark.pinsImageWithoutChecks" .)) }}
+{{- $secret := lookup "v1" "Secret" .Release.Namespace (include "rivermark.secretName" .) }}
+{{- $stored := dig "data" .Values.auth.passwordKey "" $secret | b64dec }}
+{{- if not (regexMatch "[\r\n]" (.Values.auth.password | default $stored)) }}true{{ end }}
+{{- end }}
+{{- end }}
+
 {{/*
 What becomes of `restore.files`:
   hook   a hook restores them: at installation, or in the upgrade that repairs an installation which did not get that far

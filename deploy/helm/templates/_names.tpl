@@ -33,6 +33,10 @@
 {{ .Values.auth.existingSecret | default (include "rivermark.fullname" .) }}
 {{- end }}
 
+{{- define "rivermark.secondPasswordKey" -}}
+{{ .Values.auth.secondPasswordKey | default "second-password" }}
+{{- end }}
+
 {{- define "rivermark.tlsSecretName" -}}
 {{ .Values.tls.existingSecret | default (printf "%s-tls" (include "rivermark.fullname" .)) }}
 {{- end }}
@@ -49,6 +53,11 @@
 {{- with .Values.image }}
 {{- if .digest }}{{ .repository }}@{{ .digest }}{{ else }}{{ .repository }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}
 {{- end }}
+{{- end }}
+
+{{/* The label `cluster` that the ServiceMonitor gives all metrics. */}}
+{{- define "rivermark.clusterLabel" -}}
+{{ .Values.metrics.serviceMonitor.clusterLabel | default (printf "%s/%s" .Release.Namespace (include "rivermark.fullname" .)) }}
 {{- end }}
 
 {{/* Selects the pods of the nodes and of the Jobs. */}}

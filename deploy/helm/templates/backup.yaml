@@ -1,7 +1,7 @@
 {{- $backup := .Values.backup }}
 {{- if $backup.enabled }}
-{{- $args := concat (list "backup" "--into-directory" "/backups" "--keep-days" (int $backup.keepDays | toString)) $backup.extraArgs }}
-{{- $pod := dict "root" . "component" "backup" "args" $args "address" (include "rivermark.httpAddress" .) "waitSeconds" 120 "backups" true }}
+{{- $args := concat (list "backup" "--into-directory" ($backup.location | default "/backups") "--keep-days" (int $backup.keepDays | toString)) $backup.extraArgs }}
+{{- $pod := dict "root" . "component" "backup" "args" $args "address" (include "rivermark.httpAddress" .) "waitSeconds" 120 "backups" (not $backup.location) }}
 {{- $pendingRestore := dict "name" (printf "%s-restore" (include "rivermark.fullname" .)) "optional" true }}
 {{- $_ := set $pod "envFrom" (list (dict "configMapRef" $pendingRestore)) -}}
 apiVersion: batch/v1
@@ -18,7 +18,7 @@ spec:
       backoffLimit: 2
       activeDeadlineSeconds: {{ int $backup.deadlineSeconds }}
       template: {{- include "rivermark.jobPod" $pod | nindent 8 }}
-{{- if not $backup.persistence.existingClaim }}
+{{- if not (or $backup.location $backup.persistence.existingClaim) }}
 {{- $keep := dict "helm.sh/resource-policy" "keep" }}
 ---
 apiVersion: v1

@@ -17,12 +17,12 @@ spec:
       # The alerts and the dashboard expect these labels. A pod keeps its name, but not its address.
       relabelings:
         - {action: replace, targetLabel: job, replacement: rivermark}
-        - {action: replace, targetLabel: cluster, replacement: {{ .clusterLabel | default (printf "%s/%s" $.Release.Namespace (include "rivermark.fullname" $)) | quote }}}
+        - {action: replace, targetLabel: cluster, replacement: {{ include "rivermark.clusterLabel" $ | quote }}}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}
 {{- end }}
 {{- with .Values.metrics.prometheusRule }}
-{{- if .enabled }}
+{{- if and .enabled (ne (toString .shared) "false") }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

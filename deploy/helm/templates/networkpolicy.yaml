@@ -21,6 +21,10 @@ spec:
       {{- with .Values.networkPolicy.clientsFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- with .Values.networkPolicy.routersFrom }}
+    - ports: [{port: 16379}]
+      from: {{- toYaml . | nindent 8 }}
+    {{- end }}
     {{- with .Values.networkPolicy.httpFrom }}
     - ports: [{port: 8379}]
       from: {{- toYaml . | nindent 8 }}

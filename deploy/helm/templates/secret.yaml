@@ -9,4 +9,7 @@ type: Opaque
 data:
   {{ quote $auth.clusterSecretKey }}: {{ get $existing $auth.clusterSecretKey | default (randAlphaNum 48 | b64enc) | quote }}
   {{ quote $auth.passwordKey }}: {{ coalesce (b64enc $auth.password) (get $existing $auth.passwordKey) (randAlphaNum 32 | b64enc) | quote }}
+  {{- with $auth.secondPassword }}
+  {{ include "rivermark.secondPasswordKey" $ | quote }}: {{ b64enc . | quote }}
+  {{- end }}
 {{- end }}

@@ -1,5 +1,9 @@
 {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
-{{- $args := dict "root" . "component" "doctor" "args" (list "doctor") "address" (include "rivermark.httpAddress" .) "waitSeconds" 60 }}
+{{- $command := list "doctor" }}
+{{- if and .Values.archive.location (not (include "rivermark.pinsImageWithoutChecks" .)) }}
+{{- $command = append $command "--expect-archive" }}
+{{- end }}
+{{- $args := dict "root" . "component" "doctor" "args" $command "address" (include "rivermark.httpAddress" .) "waitSeconds" 60 }}
 {{- $pod := include "rivermark.jobPod" $args | fromYaml }}
 {{- $annotations := merge $hook .Values.jobs.podAnnotations }}
 {{- $metadata := dict "root" . "suffix" "doctor" "component" "doctor" "labels" .Values.jobs.podLabels "annotations" $annotations -}}

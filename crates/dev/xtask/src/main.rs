@@ -64,7 +64,7 @@ enum Command {
     Soak(soak::SoakArguments),
     /// Inject faults into real processes under load, and check the history with the oracle: docs/contributing/testing.md.
     Chaos(chaos::ChaosArguments),
-    /// Install, scale, upgrade and break the Helm chart on a real control plane: docs/kubernetes.md.
+    /// Install, scale, upgrade and break the Helm chart on a real Kubernetes: docs/kubernetes.md.
     Kubernetes(kubernetes::KubernetesArguments),
     /// Measure how long clients wait when a leader dies or leaves, over many trials: docs/performance.md.
     Failover(failover::FailoverArguments),

@@ -32,7 +32,7 @@ pub struct SetupArguments {
 
 impl SetupArguments {
     fn tools(&self) -> Result<Vec<Tool>> {
-        let all = [&tools::for_tests()[..], &tools::OTHERS].concat();
+        let all = [tools::for_tests(), tools::others()].concat();
         let names: Vec<&str> = all.iter().map(|tool| tool.name).collect();
         if let Some(unknown) = self.only.iter().chain(&self.skip).find(|name| !names.contains(&name.as_str()))
         {

@@ -21,7 +21,8 @@ use crate::workspace::target_directory;
 /// How many steps with clusters run at the same time.
 const LANES: usize = 2;
 /// The steps that CI leaves out, by the beginning of their names. docs/contributing/testing.md says when to run each.
-const SLOW: [&str; 17] = [
+const SLOW: [&str; 18] = [
+    "kubernetes",
     "long",
     "sizing",
     "simulation finds",

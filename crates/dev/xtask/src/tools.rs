@@ -110,8 +110,22 @@ pub const NFTABLES: Tool = debian("nftables", "nft --version");
 pub const PERF: Tool = debian("linux-perf", "perf --version");
 pub const PYTHON_BENCH: Tool = python("python-bench", "crates/tools/bench/requirements.txt");
 pub const CARGO_DENY: Tool = conda("cargo-deny", &["cargo-deny"], "cargo-deny");
-pub const CONTROL_PLANE: Tool =
-    conda("kubernetes", &["kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"], "kube-apiserver");
+const KUBERNETES_PACKAGES: [&str; 6] = [
+    "kubernetes-server=1.34",
+    "kubernetes-node=1.34",
+    "kubernetes-client=1.34",
+    "etcd",
+    "coredns",
+    "cni-plugins",
+];
+/// For the cluster on which the chart is tested.
+pub const KUBERNETES: [Tool; 5] = [
+    conda("kubernetes", &KUBERNETES_PACKAGES, "kubelet"),
+    debian("containerd", "containerd --version && ctr --version"),
+    debian("runc", "runc --version"),
+    debian("iptables", "iptables --version"),
+    debian("zstd", "zstd --version"),
+];
 
 /// What `cargo xtask test` needs, each after the tools that install it.
 pub fn for_tests() -> Vec<Tool> {
@@ -121,8 +135,10 @@ pub fn for_tests() -> Vec<Tool> {
     [&debian[..], &CLIENTS, &DEBIAN_IMAGE, &conda, &others].concat()
 }
 
-/// What only long searches, measurements and releases need.
-pub const OTHERS: [Tool; 6] = [MORE_SUITE_SOURCES, NFTABLES, PERF, PYTHON_BENCH, CARGO_DENY, CONTROL_PLANE];
+/// What only long searches, measurements, releases and the test on Kubernetes need.
+pub fn others() -> Vec<Tool> {
+    [&[MORE_SUITE_SOURCES, NFTABLES, PERF, PYTHON_BENCH, CARGO_DENY][..], &KUBERNETES].concat()
+}
 
 /// The parent of the directories of all tools.
 pub fn directory() -> PathBuf {

@@ -124,6 +124,7 @@ fn clusters() -> Vec<Definition> {
         black_box("instructions", |_| xtask_with_binary(&["instructions", "--check"]))
             .provided(instructions::require_for_check),
         module("cluster", "cluster", TESTS_AT_ONCE).needs(&[STRACE, REDIS_CLI]),
+        black_box("kubernetes", |_| kubernetes::story(&binary())).provided(kubernetes::require_for_story),
         module("long rust", LONG, TESTS_AT_ONCE).needs(&[REDIS_CLI]).provided(releases::require),
         python_clients("clients python", "not jedis and not long"),
         python_clients("long python", "long"),

@@ -1,0 +1,11 @@
+# Values for Celery, RQ, BullMQ, Sidekiq and other job queues:
+#   helm install rivermark deploy/helm --values deploy/helm/examples/job-queues.yaml
+
+# These libraries use keys of different slots in one command or script.
+shards: 1
+
+# To admit the routers of router-sidecar.yaml, which hold the cluster secret:
+# networkPolicy:
+#   routersFrom:
+#     - podSelector:
+#         matchLabels: {rivermark/router: "true"}
