@@ -16,7 +16,7 @@ from conftest import BINARY, ROOT, require, wait_until
 
 EXAMPLES = ROOT / "docs/examples"
 JEDIS = Path(os.environ.get("RIVERMARK_TEST_JEDIS", ROOT / "target/tools/jedis"))
-GUIDE = (ROOT / "docs/clients.md").read_text()
+GUIDE = (ROOT / "docs/programming/clients.md").read_text()
 ENVIRONMENT = {
     **{name: value for name, value in os.environ.items() if name not in ("RIVERMARK_URLS", "REDIS_URL", "STREAM")},
     "PATH": os.pathsep.join([str(Path(sys.executable).parent), str(Path(BINARY).parent), os.environ["PATH"]]),
@@ -65,7 +65,7 @@ class Language:
 
 LANGUAGES = [
     Language(name, *(cell.strip(" `") for cell in cells.split("|")))
-    for name, cells in re.findall(r"^\| \[(\w+)\]\(examples/\w+\) \|[^|]*\|(.*)\|$", GUIDE, re.MULTILINE)
+    for name, cells in re.findall(r"^\| \[(\w+)\]\(\.\./examples/\w+\) \|[^|]*\|(.*)\|$", GUIDE, re.MULTILINE)
 ]
 assert [language.name for language in LANGUAGES] == list(PREREQUISITES)
 

@@ -18,17 +18,15 @@ ENTRY_ID = r"\b\d{13}-\d+\b"
 PORT_OFFSETS = (0, 1000, 2000, 10000)
 
 
-def blocks(page: str, *languages: str, before: str | None = None) -> list[tuple[str, str]]:
+def blocks(page: str, *languages: str) -> list[tuple[str, str]]:
     """The language and the text of each code block of a page, or of those in the given languages.
 
-    `PAGE#Heading` selects a second-level section, and `before` all the sections before the one with that heading.
+    `PAGE#Heading` selects a second-level section.
     """
     path, _, heading = page.partition("#")
     text = (ROOT / path).read_text()
     if heading:
         text = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    if before:
-        text = text[: text.index(f"\n## {before}\n")]
     found = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
     found = [(language, text) for language, text in found if language in languages or not languages]
     assert found, f"{page} has no such code block: {languages}"

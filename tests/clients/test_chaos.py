@@ -1,4 +1,4 @@
-"""`rivermark chaos`, as docs/testing.md describes it."""
+"""`rivermark chaos`, as docs/programming/testing.md describes it."""
 
 import json
 import os
@@ -23,10 +23,7 @@ from conftest import BINARY, PATIENT, ROOT, free_base_port, wait_until
 from manual import blocks
 
 CARELESS = pathlib.Path(__file__).with_name("careless_program.py")
-# tests/compose runs the rest of the page.
-FIRST_COMMAND, SUITE, FIXTURE, FIXTURE_TEST, WORKFLOW = (
-    block for _, block in blocks("docs/testing.md", before="Docker Compose")
-)
+FIRST_COMMAND, SUITE, FIXTURE, FIXTURE_TEST, WORKFLOW = (block for _, block in blocks("docs/programming/testing.md"))
 TIMEOUT = 300
 NOBODY = 65534
 LIST_WORKER = """

@@ -1,4 +1,4 @@
-"""Every code block of docs/clients.md is run, or is an excerpt of a tested program.
+"""Every code block of docs/programming/clients.md is run, or is an excerpt of a tested program.
 
 Only the ports of the nodes are replaced, and the chaos run is shortened.
 """
@@ -63,7 +63,7 @@ def test_excerpts_match_their_programs(block: str, program: str) -> None:
 
 
 def test_the_page_on_values(client: redis.Redis) -> None:
-    transaction, excerpt, lock = blocks((ROOT / "docs/values.md").read_text())
+    transaction, excerpt, lock = blocks((ROOT / "docs/programming/values.md").read_text())
     assert textwrap.indent(excerpt, "    ") in (PYTHON / "exactly_once.py").read_text()
     lines = [line.partition("#")[0].split() for line in (transaction + lock).splitlines()]
     replies = client.pipeline(transaction=False)
@@ -93,7 +93,7 @@ def test_the_users_for_sentinels(tmp_path: Path) -> None:
 
 
 def test_the_filter_of_the_page_on_work_queues(client: redis.Redis) -> None:
-    [option] = re.findall(r"`(FILTER .*?)`", (ROOT / "docs/queues.md").read_text())
+    [option] = re.findall(r"`(FILTER .*?)`", (ROOT / "docs/programming/work-queues.md").read_text())
     client.xgroup_create("orders", "some", mkstream=True)
     client.execute_command("XGROUP", "SETPOLICY", "orders", "some", "ACKWAIT", "1h", *option.split())
     entries = [{"type": "refund"}, {"type": "order.paid"}, {"type": "refunded"}, {"type": "order"}, {"kind": "refund"}]

@@ -1,4 +1,4 @@
-"""The programs and commands of docs/job-queues.md work as written for Celery, RQ and BullMQ."""
+"""The programs and commands of docs/getting-started/job-queues.md work as written for Celery, RQ and BullMQ."""
 
 import copy
 import re
@@ -11,7 +11,7 @@ import redis
 from conftest import NODES, PATIENT, ROOT, free_base_port, program_path, wait_until
 from manual import PORT_OFFSETS, Terminal, blocks, follow
 
-PAGE = "docs/job-queues.md"
+PAGE = "docs/getting-started/job-queues.md"
 ROUTER_PORT = 6390
 JOBS = 25
 # Each library, and the list in which its jobs wait.

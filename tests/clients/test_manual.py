@@ -38,7 +38,7 @@ def test_the_tutorial(terminal: Terminal, after_the_readme: bool) -> None:
         assert dev.wait() == 0
     ids: dict[str, str] = {}
     eventually = ("rivermark cluster status", "rivermark groups", "rivermark doctor", "rivermark consume")
-    for language, block in blocks("docs/tutorial.md"):
+    for language, block in blocks("docs/getting-started/tutorial.md"):
         assert language == "console", f"this test cannot run {block}"
         assert "redis-cli" not in block
         follow(terminal, block, ids, eventually)
@@ -52,9 +52,9 @@ def test_work_queues(terminal: Terminal) -> None:
     # A reader comes from these pages, and keeps the cluster.
     [(_, example)] = blocks("README.md", "console")
     follow(terminal, example, {}, ())
-    [(_, idempotent_writes)] = blocks("docs/clients.md#Idempotent writes", "sh")
+    [(_, idempotent_writes)] = blocks("docs/programming/clients.md#Idempotent writes", "sh")
     terminal.run(idempotent_writes)
-    examples = blocks("docs/queues.md")
+    examples = blocks("docs/programming/work-queues.md")
     for language, block in examples:
         if language == "python":
             (terminal.directory / "worker.py").write_text(terminal.localize(block))
@@ -68,7 +68,7 @@ def test_work_queues(terminal: Terminal) -> None:
 @needs_redis_cli
 def test_tls_from_nothing(terminal: Terminal) -> None:
     program_path("openssl")
-    script = "".join(as_shell(*block) for block in blocks("docs/security.md#TLS"))
+    script = "".join(as_shell(*block) for block in blocks("docs/operating/security.md#TLS"))
     output = terminal.run(script)
     # redis-cli exits with 0 after an error reply, so only the last client shows that the entry was added.
     assert output.splitlines()[-1:] == promised_output(script), output
@@ -76,7 +76,7 @@ def test_tls_from_nothing(terminal: Terminal) -> None:
 
 
 def test_the_configuration_for_three_machines(terminal: Terminal) -> None:
-    [(_, first)] = blocks("docs/deployment.md#Running a cluster", "toml")
+    [(_, first)] = blocks("docs/operating/deployment.md#Running a cluster", "toml")
     own, shared = first.replace("10.0.0.", "127.0.0.1").replace("/etc/rivermark/", "").split("initial-nodes")
     terminal.run("rivermark secret cluster-secret")
     for node in (1, 2, 3):
@@ -88,7 +88,7 @@ def test_the_configuration_for_three_machines(terminal: Terminal) -> None:
 
 
 def balancer_configuration(language: str, cluster: Cluster, port: int) -> str:
-    [(_, text)] = blocks("docs/deployment.md#Load balancers", language)
+    [(_, text)] = blocks("docs/operating/deployment.md#Load balancers", language)
     for number, node_port in enumerate(cluster.ports, 1):
         address = f"10.0.0.{number}:6379"
         assert address in text
@@ -186,10 +186,11 @@ def test_links_lead_to_files_and_headings() -> None:
     assert not broken, "\n".join(broken)
 
 
-def test_the_readme_or_the_page_on_contributing_lists_every_page() -> None:
-    pages = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/contributing/*.md"), *ROOT.glob("docs/*/README.md")}
-    indexes = (ROOT / "README.md", ROOT / "docs/CONTRIBUTING.md")
-    assert not pages - {target for index in indexes for target, _ in links(index)}
+def test_the_index_or_the_page_on_contributing_lists_every_page() -> None:
+    pages = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/*/*.md")} - {*ROOT.glob("docs/decisions/[0-9]*.md")}
+    indexes = (ROOT / "docs/README.md", ROOT / "docs/CONTRIBUTING.md")
+    assert indexes[0] in {target for target, _ in links(ROOT / "README.md")}
+    assert not pages - {indexes[0]} - {target for index in indexes for target, _ in links(index)}
 
 
 def test_the_pages_that_messages_and_comments_name_exist() -> None:
@@ -199,8 +200,8 @@ def test_the_pages_that_messages_and_comments_name_exist() -> None:
     assert not {name for name in named if not (ROOT / name).exists()}
 
 
-def test_the_page_on_monitoring_names_every_alert() -> None:
+def test_the_page_on_alerts_names_every_alert() -> None:
     rules = re.findall(r"alert: Rivermark(\w+)", (ROOT / "deploy/prometheus/rivermark.rules.yml").read_text())
-    section = (ROOT / "docs/monitoring.md").read_text().split("\n## Alerts\n")[1].split("\n## ")[0]
-    first_column = "".join(re.findall(r"^\|([^|]*)", section, re.MULTILINE))
+    page = (ROOT / "docs/reference/alerts.md").read_text()
+    first_column = "".join(re.findall(r"^\|([^|]*)", page, re.MULTILINE))
     assert sorted(re.findall(r"`(\w+)`", first_column)) == sorted(rules)

@@ -1,4 +1,7 @@
-"""The steps of docs/migration.md move Celery, RQ and BullMQ from Redis and back, and every job runs exactly once."""
+"""The steps of docs/getting-started/migration.md move Celery, RQ and BullMQ from Redis and back.
+
+Every job runs exactly once.
+"""
 
 import os
 import subprocess
@@ -50,7 +53,7 @@ def lines(numbers: range) -> Counter[str]:
 
 @pytest.mark.timeout(400)
 def test_every_job_runs_once_across_the_switch_and_the_rollback(tmp_path: Path) -> None:
-    switch, rollback = (text for _, text in blocks("docs/migration.md#Job queues", "sh"))
+    switch, rollback = (text for _, text in blocks("docs/getting-started/migration.md#Job queues", "sh"))
     jobs = Jobs(tmp_path / "ran")
     with ExitStack() as stack:
         terminal = stack.enter_context(closing(Terminal(tmp_path)))

@@ -14,11 +14,11 @@ DEV = "cargo dev"
 OPTIMISED_DEV = "cargo run --release -- dev"
 INSTALL = "cargo install --locked --path crates/node/cli"
 # Each command, the file that runs it or its equivalent, and the text there that does so. tests/compose runs the lines
-# of docs/testing.md.
+# of docs/getting-started/docker-compose.md.
 RUN_ELSEWHERE = {
     OPTIMISED_DEV: ("tests/clients/manual.py", '"cargo run --release --"'),
     "cargo test": (".ci/run", "\ncargo test\n"),
-    "docker compose up -d --wait": ("docs/testing.md", "\ndocker compose up -d --wait\n"),
+    "docker compose up -d --wait": ("docs/getting-started/docker-compose.md", "\ndocker compose up -d --wait\n"),
     "cargo run --release -- chaos": ("tests/clients/test_chaos.py", '"chaos"'),
     "cargo xtask package": ("crates/dev/xtask/src/test/steps.rs", '["package", "--trial"'),
     "sudo apt install ./rivermark_VERSION_amd64.deb": ("tests/package/debian.sh", "dpkg --install"),
@@ -49,7 +49,7 @@ def test_every_command_has_a_test() -> None:
     commands = {line.split("#")[0].strip() for _, block in blocks("README.md", "sh") for line in block.splitlines()}
     commands |= set(re.findall(INLINE_COMMAND, (ROOT / "README.md").read_text()))
     # The README leaves the installation of the packages to this table.
-    installing = (ROOT / "docs/deployment.md").read_text().split("\n## Installing\n")[1].split("\n#")[0]
+    installing = (ROOT / "docs/operating/deployment.md").read_text().split("\n## Installing\n")[1].split("\n#")[0]
     commands |= set(re.findall(rf"\| {INLINE_COMMAND} \|", installing))
     [version] = re.findall(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)
     assert commands == {DEV, INSTALL, *(command.replace("VERSION", version) for command in RUN_ELSEWHERE)}

@@ -1,4 +1,4 @@
-"""The commands of docs/archive.md bring back the jobs of queues after a flush, although producers have gone on."""
+"""The commands of docs/operating/backups.md bring back queued jobs after a flush, although producers have gone on."""
 
 import os
 import subprocess
@@ -16,7 +16,7 @@ PROGRAM = Path(__file__).with_name("moved_jobs.py")
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("redis_cli")
 def test_no_new_job_overwrites_a_restored_one(tmp_path: Path) -> None:
-    page = blocks("docs/archive.md#Undoing a mistake", "sh")
+    page = blocks("docs/operating/backups.md#Undoing a mistake", "sh")
     merge, *_, restore_the_queue = (text.replace("s3://backups/prod", "archive") for _, text in page)
     ran = tmp_path / "ran"
     ran.touch()
@@ -50,7 +50,7 @@ def test_no_new_job_overwrites_a_restored_one(tmp_path: Path) -> None:
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("redis_cli")
 def test_a_join_runs_each_job_of_celery_and_rq_once(tmp_path: Path) -> None:
-    _, join = blocks("docs/archive.md#Undoing a mistake", "sh")[0]
+    _, join = blocks("docs/operating/backups.md#Undoing a mistake", "sh")[0]
     join = join.replace("s3://backups/prod", "archive").strip()
     ran = tmp_path / "ran"
     ran.touch()

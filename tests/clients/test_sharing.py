@@ -1,4 +1,4 @@
-"""docs/sharing.md works as written, and its limits keep a careless team from harming another."""
+"""docs/operating/sharing.md works as written, and its limits keep a careless team from harming another."""
 
 import statistics
 import subprocess
@@ -15,7 +15,7 @@ from conftest import PATIENT, wait_until
 from kombu.exceptions import OperationalError
 from manual import Terminal, blocks, follow
 
-PAGE = "docs/sharing.md"
+PAGE = "docs/operating/sharing.md"
 SLOW_SCRIPT = "local n = 0 for i = 1, 3000000 do n = n + i end return 1"
 TASKS = """
 import sys

@@ -1,4 +1,4 @@
-"""The drill of docs/standby.md: its commands run as written, while programs work and the first site is killed."""
+"""The commands of docs/operating/standby.md run as written, while programs work and the first site is killed."""
 
 import json
 import re
@@ -110,9 +110,9 @@ def drill(sites: dict[str, Cluster], terminal: Terminal) -> None:
         return process.kill
 
     east, west = sites.values()
-    commands = [localize(block) for _, block in blocks("docs/standby.md", "sh")]
+    commands = [localize(block) for _, block in blocks("docs/operating/standby.md", "sh")]
     follow, status, promote, resync, add, follow_back, move_back = commands
-    [reader] = re.findall("ACL SETUSER reader .*", (ROOT / "docs/standby.md").read_text())
+    [reader] = re.findall("ACL SETUSER reader .*", (ROOT / "docs/operating/standby.md").read_text())
     for line in (
         reader,
         "ACL SETUSER app on >secret ~* +@all",

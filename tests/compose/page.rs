@@ -1,4 +1,4 @@
-//! Runs the shell lines on Compose in `docs/testing.md`, with the ports, the names and the image of a test.
+//! Runs the shell lines of `docs/getting-started/docker-compose.md`, with the ports, the names and the image of a test.
 
 use std::fs;
 use std::path::PathBuf;
@@ -28,9 +28,7 @@ pub struct Page<'a> {
 impl<'a> Page<'a> {
     pub fn read(compose: &'a Compose) -> Self {
         let root = rivermark_tests::root();
-        let text = fs::read_to_string(root.join("docs/testing.md")).expect("the page");
-        // The client tests run the blocks before this heading.
-        let (_, text) = text.split_once("\n## Docker Compose\n").expect("the section");
+        let text = fs::read_to_string(root.join("docs/getting-started/docker-compose.md")).expect("the page");
         let blocks = text.split("```sh\n").skip(1).map(|rest| rest.split_once("```").expect("an end").0);
         let directory = tempfile::tempdir().expect("a directory");
         for name in [".env", "deploy"] {

@@ -1,5 +1,5 @@
-//! Every line on Compose in `docs/testing.md` runs, and has the effect that the page describes. They share one cluster,
-//! because starting containers takes most of the time.
+//! Every line of `docs/getting-started/docker-compose.md` runs, and has the effect that the page describes. They
+//! share one cluster, because starting containers takes most of the time.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
