@@ -6,7 +6,7 @@
 #   docker compose run --rm chaos                    a chaos run on a cluster of its own
 #   docker compose --profile observability up -d     Prometheus on 9090, Grafana on 3000
 #
-# Programs inside the network use node-1:6379, all others the published ports. See docs/testing.md.
+# Programs inside the network use node-1:6379, all others the published ports. See docs/getting-started/docker-compose.md.
 
 # No registry has the image: it is built, or loaded beforehand.
 x-image: &image

@@ -1,4 +1,4 @@
-# Two sites and a follower, to try docs/standby.md. Each site is one container with a cluster of three nodes.
+# Two sites and a follower, to try docs/operating/standby.md. Each site is one container with a cluster of three nodes.
 # Build the image first (`docker compose build` in the root of the repository). Then, in this directory:
 #
 #   docker compose -f standby.yml up -d       east on 6379 and west on 6479; their consoles on 8379 and 8479

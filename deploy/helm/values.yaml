@@ -1,4 +1,4 @@
-# The manual is docs/kubernetes.md.
+# The manual is docs/operating/kubernetes.md.
 
 # The number of nodes, at least `replication`. Change it with `helm upgrade`; no pod is restarted for that.
 nodes: 3
@@ -17,7 +17,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Settings of the nodes (docs/settings.md), such as `log-format: json` or `maxmemory: 8gb`. A change restarts the pods in turn.
+# Settings of the nodes (docs/reference/settings.md), such as `log-format: json` or `maxmemory: 8gb`. A change restarts the pods in turn.
 config: {}
 
 auth:

@@ -1,4 +1,4 @@
-# Alerts for Rivermark: list this file under `rule_files` of Prometheus. See docs/monitoring.md.
+# Alerts for Rivermark: list this file under `rule_files` of Prometheus. See docs/reference/alerts.md.
 #
 # The scrape job must be called `rivermark`. With several clusters, give the targets of each a label `cluster`.
 # Alerts about a shard drop the label `instance`, so that they keep firing when the shard gets another leader.

@@ -1,4 +1,4 @@
-//! Measures what docs/performance.md reports. `BACKUP_ENTRIES` and `BACKUP_STREAMS` set the size.
+//! Measures what docs/reference/performance.md reports. `BACKUP_ENTRIES` and `BACKUP_STREAMS` set the size.
 
 use std::fs;
 use std::ops::Range;

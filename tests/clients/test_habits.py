@@ -128,7 +128,7 @@ def test_a_scan_without_options_lists_keys_once(
     request: pytest.FixtureRequest, client: Client, keys: list[str]
 ) -> None:
     if isinstance(client, RedisCluster):
-        request.applymarker(pytest.mark.xfail(reason="redis-py scans every leader: docs/commands.md"))
+        request.applymarker(pytest.mark.xfail(reason="redis-py scans every leader: docs/reference/commands.md"))
     assert sorted(client.scan_iter()) == keys
 
 

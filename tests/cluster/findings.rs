@@ -1,4 +1,4 @@
-//! How faults are reported to operators: the rows of the table in docs/monitoring.md, in the same words.
+//! How faults are reported to operators: the rows of the table in docs/reference/findings.md, in the same words.
 
 use std::fs;
 use std::process::Command;
@@ -7,11 +7,11 @@ use rivermark_tests::cluster::{binary, text_of};
 use rivermark_tests::{Cluster, Reply};
 use rustix::process::Signal;
 
-const MANUAL: &str = include_str!("../../docs/monitoring.md");
+const MANUAL: &str = include_str!("../../docs/reference/findings.md");
 
 /// Waits until the status and the log of `node` report the finding `what`.
 fn wait_until_reported(cluster: &Cluster, node: u16, health: &str, what: &str) {
-    assert!(MANUAL.contains(what), "docs/monitoring.md does not mention: {what}");
+    assert!(MANUAL.contains(what), "docs/reference/findings.md does not mention: {what}");
     let log = cluster.data().join(format!("node-{}.log", node + 1));
     cluster.wait_until(what, |cluster| {
         let status = cluster.status(node);

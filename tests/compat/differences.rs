@@ -1,5 +1,5 @@
 //! Known differences between Rivermark, which follows Redis 8.10, and the newest redis-server that it is
-//! compared with. docs/commands.md lists the same ones for users. Each has a reason, and the list should
+//! compared with. docs/reference/commands.md lists the same ones for users. Each has a reason, and the list should
 //! stay short.
 
 use rivermark_tests::Reply;

@@ -89,7 +89,7 @@ fn users_need_only_the_documented_permissions() {
     add_stream(&mut old, "orders");
     let has_users = old.is_at_least(6, 0);
     old.run("XADD private 1-0 f v; CONFIG SET requirepass p@ss/wörd; AUTH p@ss/wörd");
-    let manual = include_str!("../../docs/migration.md");
+    let manual = include_str!("../../docs/getting-started/migration.md");
     let definition = |user| manual.lines().find(|line| line.starts_with(user)).expect("the manual has it");
     new.run(definition("ACL SETUSER writer"));
     let ports = (old.port, new.port);

@@ -1,4 +1,4 @@
-//! Nodes with hard limits on memory and disk, sized by docs/deployment.md.
+//! Nodes with hard limits on memory and disk, sized by docs/operating/capacity.md.
 
 mod limits;
 
@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use self::limits::{LimitedCluster, MIB, MemoryLimit};
 
-/// The smallest example of "Memory" and "Disk" in docs/deployment.md.
+/// The smallest example of "Memory" and "Disk" in docs/operating/capacity.md.
 const MEMORY_MIB: u64 = 512;
 const VALUES_MIB: u64 = 175;
 const DISK_MIB: u64 = 1200;

@@ -1,4 +1,4 @@
-//! Finds history files and their frames on a simulated disk, by the layout in `docs/formats.md`.
+//! Finds history files and their frames on a simulated disk, by the layout in `docs/contributing/formats.md`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Policies: what a group or a stream does by itself. `docs/policies.md` describes each option.
+//! Policies: what a group or a stream does by itself. `docs/reference/policies.md` describes each option.
 
 mod field_counts;
 mod filter;

@@ -1,4 +1,4 @@
-//! Times as people write them and programs print them. `docs/commands.md` lists the forms.
+//! Times as people write them and programs print them. `docs/reference/commands.md` lists the forms.
 //!
 //! ```text
 //! time  = date [ ("T" | "t" | " ") clock [ zone ] ]

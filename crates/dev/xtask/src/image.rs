@@ -175,6 +175,6 @@ mod tests {
         let unit = deployed("systemd/rivermark.service");
         let seconds = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).expect("a timeout");
         assert!(deployed("compose/docker-compose.yml").contains(&format!("stop_grace_period: {seconds}s\n")));
-        assert!(deployed("../docs/deployment.md").contains(&format!("--stop-timeout {seconds} ")));
+        assert!(deployed("../docs/operating/deployment.md").contains(&format!("--stop-timeout {seconds} ")));
     }
 }

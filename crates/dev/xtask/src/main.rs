@@ -46,7 +46,7 @@ enum Command {
     Releases,
     /// Check what only a release needs: the API documentation, and the licences and advisories of dependencies.
     ReleaseCheck,
-    /// Measure Rivermark beside redis-server or NATS, in one run: docs/performance.md.
+    /// Measure Rivermark beside redis-server or NATS, in one run: docs/reference/performance.md.
     Bench(bench::BenchArguments),
     /// Count the instructions, task polls, allocations, system calls and context switches of a write:
     /// docs/contributing/benchmarks.md.
@@ -64,9 +64,9 @@ enum Command {
     Soak(soak::SoakArguments),
     /// Inject faults into real processes under load, and check the history with the oracle: docs/contributing/testing.md.
     Chaos(chaos::ChaosArguments),
-    /// Install, scale, upgrade and break the Helm chart on a real Kubernetes: docs/kubernetes.md.
+    /// Install, scale, upgrade and break the Helm chart on a real Kubernetes: docs/operating/kubernetes.md.
     Kubernetes(kubernetes::KubernetesArguments),
-    /// Measure how long clients wait when a leader dies or leaves, over many trials: docs/performance.md.
+    /// Measure how long clients wait when a leader dies or leaves, over many trials: docs/reference/performance.md.
     Failover(failover::FailoverArguments),
     /// Compare random conversations with redis-server's, or feed damaged bytes to every decoder:
     /// docs/contributing/testing.md.

@@ -63,7 +63,7 @@ pub const PROMETHEUS: Tool = debian("prometheus", "prometheus --version");
 pub const PROMTOOL: Tool = debian("promtool", "promtool --version");
 pub const CHROMIUM: Tool = debian("chromium-driver", "chromium --version && chromedriver --version");
 const VENV: Tool = debian("python3-venv", "python3 -c 'import ensurepip'");
-/// For the tests of clients, and of the programs in docs/examples and docs/deployment.md.
+/// For the tests of clients, and of the programs in docs/examples and docs/operating/deployment.md.
 pub const CLIENTS: [Tool; 11] = [
     debian("procps", "pkill --version"),
     debian("prometheus-redis-exporter", "prometheus-redis-exporter --version"),

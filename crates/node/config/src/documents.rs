@@ -1,4 +1,4 @@
-//! Generates `deploy/rivermark.toml` and `docs/settings.md` from the settings: run `UPDATE_DOCS=1 cargo test -p
+//! Generates `deploy/rivermark.toml` and `docs/reference/settings.md` from the settings: run `UPDATE_DOCS=1 cargo test -p
 //! rivermark-config`.
 
 use std::fmt::Write;
@@ -23,7 +23,7 @@ const PAGE_HEAD: &str = "\
 A node reads its settings from its file (`port = 6379`), from the environment (`RIVERMARK_PORT=6379`) and, for settings with a
 flag, from the command line (`--port 6379`). The environment takes precedence over the file, and the command line over both. A
 value means the same in each of them. In the file, quotes are optional around numbers and booleans, and needed around anything else,
-such as `\"1gb\"`. [The sample file](../deploy/rivermark.toml) says more about each setting.
+such as `\"1gb\"`. [The sample file](../../deploy/rivermark.toml) says more about each setting.
 
 | kind | examples | |
 |---|---|---|
@@ -139,7 +139,7 @@ fn values(setting: &NodeSetting) -> String {
 #[test]
 fn the_sample_file_and_the_docs_are_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-    for (file, text) in [("deploy/rivermark.toml", sample()), ("docs/settings.md", page())] {
+    for (file, text) in [("deploy/rivermark.toml", sample()), ("docs/reference/settings.md", page())] {
         let path = root.join(file);
         if std::env::var_os("UPDATE_DOCS").is_some() {
             std::fs::write(&path, &text).expect("docs are writable");

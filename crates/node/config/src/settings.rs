@@ -1,7 +1,7 @@
 //! Every setting of a node, one row each.
 //!
 //! The rows yield [`Config`], the keys of the file, the `RIVERMARK_…` variables, the flags of `rivermark server`, the
-//! parameters of CONFIG, `deploy/rivermark.toml` and `docs/settings.md`. A row reads:
+//! parameters of CONFIG, `deploy/rivermark.toml` and `docs/reference/settings.md`. A row reads:
 //!
 //! ```text
 //! /// A summary in one line: the flag's help, and the text in the docs.

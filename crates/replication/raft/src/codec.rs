@@ -2,7 +2,7 @@
 //! nodes.
 //!
 //! A log entry is a tag byte and its content: 1 for a blank entry without content, 2 for a payload as its machine encoded it, 3
-//! for a membership. Integers are little-endian. See "Raft entries" in docs/formats.md.
+//! for a membership. Integers are little-endian. See "Raft entries" in docs/contributing/formats.md.
 //!
 //! Tags and versions never change their meaning, and unknown ones are refused.
 

@@ -127,7 +127,7 @@ impl ReplicaError {
             }
             Self::Diverged(_) => {
                 "a data directory was probably restored from a copy. Once a majority follows that leader, the replica saves its \
-                 entries to a file and is rebuilt. If that does not happen, see \"Lost writes\" in docs/recovery.md"
+                 entries to a file and is rebuilt. If that does not happen, see \"Lost writes\" in docs/operating/recovery.md"
             }
             Self::MajorityLost(_) => {
                 "put back the old data directory of one of these nodes, if it exists; nothing is deleted meanwhile. Otherwise \
@@ -137,7 +137,7 @@ impl ReplicaError {
             Self::NotJoined(_) => "it joins automatically once its shard has a leader",
             Self::HistoryDamaged(_) => {
                 "if a node is down, start it: one intact copy repairs all others. If the entries are damaged on every \
-                 replica, restore them or give them up with XDELDAMAGED: see \"Damaged history\" in docs/recovery.md"
+                 replica, restore them or give them up with XDELDAMAGED: see \"Damaged history\" in docs/operating/recovery.md"
             }
             Self::Failed(_) => "check that node's log",
         }

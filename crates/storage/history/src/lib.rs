@@ -9,7 +9,7 @@
 //! * garbage is collected only by the [roots](rivermark_types::Roots) of a durable snapshot, and not by roots from before files were
 //!   borrowed.
 //!
-//! All methods do blocking I/O unless they say otherwise. The layout is described in `docs/formats.md`.
+//! All methods do blocking I/O unless they say otherwise. The layout is described in `docs/contributing/formats.md`.
 
 mod amendments;
 mod cache;

@@ -4,7 +4,7 @@
 //! Each file is written in full and made durable under a temporary name before it gets its final name, and it
 //! is never changed afterwards. So a crash leaves either the old file or the new one. Every byte is covered
 //! by a CRC32C that is checked on each read: damage results in a [`Corruption`] error, never in wrong data.
-//! The layouts are described in `docs/formats.md`.
+//! The layouts are described in `docs/contributing/formats.md`.
 //!
 //! This crate knows nothing of Raft or streams: a snapshot's meta and chunks are opaque bytes.
 

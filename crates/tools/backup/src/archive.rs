@@ -1,4 +1,4 @@
-//! A continuous archive of a cluster's points: docs/archive.md, and docs/decisions/0046-an-archive-is-chains-of-points.md.
+//! A continuous archive of a cluster's points: docs/operating/backups.md, and docs/decisions/0046-an-archive-is-chains-of-points.md.
 //!
 //! An archive is a series of *chains*. A chain begins with a *full copy* of all keys. Each of its points has the edits since the point
 //! before it, and the first, the *base*, those since the full copy. No chain needs a file of another.

@@ -1,4 +1,4 @@
-//! The framing of a backup file: a preamble, then frames with checksums. See "Backups" in docs/formats.md.
+//! The framing of a backup file: a preamble, then frames with checksums. See "Backups" in docs/contributing/formats.md.
 
 use std::io;
 

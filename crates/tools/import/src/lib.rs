@@ -1,4 +1,4 @@
-//! `rivermark import` copies streams from a running Redis or an RDB file into Rivermark: docs/migration.md.
+//! `rivermark import` copies streams from a running Redis or an RDB file into Rivermark: docs/getting-started/migration.md.
 //!
 //! The import is an ordinary client of both sides, the *source* and the *target*, and only reads the source. It works
 //! in passes. A pass compares each stream at the source with its copy at the target and writes the difference. The

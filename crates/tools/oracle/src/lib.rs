@@ -3,7 +3,7 @@
 //!
 //! A test drives a cluster, records what each client sent and received ([`history`]), reads the state at the
 //! end ([`observation`]), and asks [`checker::check`] whether the promises were kept. Simulation and chaos
-//! tests share this crate, so that "correct" has one definition. `docs/guarantees.md` lists the promises, and
+//! tests share this crate, so that "correct" has one definition. `docs/programming/guarantees.md` lists the promises, and
 //! `docs/contributing/oracle.md` says how each check decides.
 //!
 //! A reported violation is certain: no order of the recorded operations explains what was seen. The reverse

@@ -1,5 +1,5 @@
 //! The shard's own binary encoding, used for commands in the Raft log and for outcomes in snapshots and
-//! between nodes. See "Shard encoding" in docs/formats.md.
+//! between nodes. See "Shard encoding" in docs/contributing/formats.md.
 //!
 //! A value is a tag byte for its variant, then its fields in order; numbers are LEB128 varints, and bytes are
 //! length-prefixed. Tags are spelled out here, never renumbered and never reused. If a command gains

@@ -1,4 +1,4 @@
-//! The second half of `docs/commands.md` and the list of audited commands are generated from the command table and `syntax.txt`: run
+//! The second half of `docs/reference/commands.md` and the list of audited commands are generated from the command table and `syntax.txt`: run
 //! `UPDATE_DOCS=1 cargo test -p rivermark-protocol`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ const DIFFERENCES_HEAD: &str = "
 ## All commands
 
 Minor differences follow from [the rules above](#differences-from-redis), or are details of a reply;
-[the command table](../crates/core/protocol/src/commands/table/differences.rs) describes each.
+[the command table](../../crates/core/protocol/src/commands/table/differences.rs) describes each.
 ";
 
 fn listed_difference(name: &str) -> Option<&'static str> {
@@ -130,7 +130,7 @@ fn missing_commands() -> String {
 
 #[test]
 fn the_page_of_commands_is_up_to_date() {
-    let path = format!("{}/../../../docs/commands.md", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../../docs/reference/commands.md", env!("CARGO_MANIFEST_DIR"));
     let marker = format!("<!-- The rest is generated from the command table by `{UPDATE}`. -->\n");
     let page = std::fs::read_to_string(&path).expect("the page");
     let (written, _) = page.split_once(&marker).expect("a marker before the generated part");
@@ -138,7 +138,7 @@ fn the_page_of_commands_is_up_to_date() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).expect("docs are writable");
     } else {
-        assert!(page == expected, "docs/commands.md is stale: run `{UPDATE}`");
+        assert!(page == expected, "docs/reference/commands.md is stale: run `{UPDATE}`");
     }
 }
 
@@ -164,7 +164,7 @@ fn audited_commands() -> String {
 
 #[test]
 fn the_list_of_audited_commands_is_up_to_date() {
-    let path = format!("{}/../../../docs/security.md", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../../docs/operating/security.md", env!("CARGO_MANIFEST_DIR"));
     let begin = format!("<!-- This list is generated from the command table by `{UPDATE}`. -->\n");
     let end = "<!-- End of the generated list. -->\n";
     let page = std::fs::read_to_string(&path).expect("the page");
@@ -174,7 +174,7 @@ fn the_list_of_audited_commands_is_up_to_date() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).expect("docs are writable");
     } else {
-        assert!(page == expected, "docs/security.md is stale: run `{UPDATE}`");
+        assert!(page == expected, "docs/operating/security.md is stale: run `{UPDATE}`");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Times in place of ids, and XRANGEBYSCORE. See docs/commands.md.
+//! Times in place of ids, and XRANGEBYSCORE. See docs/reference/commands.md.
 
 use crate::Parsed;
 use crate::commands::parsed::{BlockingRead, BlockingReadGroup};

@@ -1,4 +1,4 @@
-//! XRANGEBYSCORE, which Redis does not have: see `docs/commands.md`.
+//! XRANGEBYSCORE, which Redis does not have: see `docs/reference/commands.md`.
 
 use rivermark_commands::BlobResult;
 use rivermark_commands::fields::Entries;

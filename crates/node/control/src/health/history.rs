@@ -182,7 +182,7 @@ mod tests {
     use crate::health::checks::tests::status;
     use crate::health::readiness::replica_not_ready_reason;
 
-    const MANUAL: &str = include_str!("../../../../../docs/monitoring.md");
+    const MANUAL: &str = include_str!("../../../../../docs/reference/findings.md");
 
     /// Applies a fault to the cluster's status, and to the replica status of the affected node.
     type Fault = fn(&mut ClusterStatus, &mut ReplicaStatus);

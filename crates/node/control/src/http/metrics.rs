@@ -373,7 +373,7 @@ mod tests {
 
     #[test]
     fn every_series_is_documented_and_exported() {
-        let documentation = include_str!("../../../../../docs/metrics.md");
+        let documentation = include_str!("../../../../../docs/reference/metrics.md");
         let source = concat!(
             include_str!("metrics.rs"),
             include_str!("metrics/streams.rs"),
@@ -381,7 +381,10 @@ mod tests {
             include_str!("metrics/sharing.rs")
         );
         for Series { name, .. } in SERIES {
-            assert!(documentation.contains(&format!("`{name}`")), "{name} is not in docs/metrics.md");
+            assert!(
+                documentation.contains(&format!("`{name}`")),
+                "{name} is not in docs/reference/metrics.md"
+            );
             assert!(source.contains(&format!("\"{name}\"")), "{name} is listed but never exported");
         }
     }

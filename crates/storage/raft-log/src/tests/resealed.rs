@@ -36,7 +36,7 @@ fn frames(steps: &[(u32, Step)]) -> Vec<u8> {
     bytes[HEADER_BYTES..end.max(HEADER_BYTES)].to_vec()
 }
 
-/// Makes both checksums of every frame valid. See "Raft log" in docs/formats.md.
+/// Makes both checksums of every frame valid. See "Raft log" in docs/contributing/formats.md.
 fn seal(frames: &mut [u8], seed: u32) {
     let mut at = 0;
     while frames.len() >= at + FRAME_BYTES {

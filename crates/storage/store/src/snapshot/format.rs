@@ -1,4 +1,4 @@
-//! The format of a snapshot file: header, chunks, footer (`docs/formats.md`, "Store files").
+//! The format of a snapshot file: header, chunks, footer (`docs/contributing/formats.md`, "Store files").
 //!
 //! Every checksum starts from the file's identity (shard, covered log index, sequence), so neither bytes from
 //! another snapshot nor a chunk in the wrong position can pass.

@@ -1,4 +1,4 @@
-//! The names and the contents of an archive's files. Every later release must read them: see "Archives" in docs/formats.md.
+//! The names and the contents of an archive's files. Every later release must read them: see "Archives" in docs/contributing/formats.md.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! `XDELDAMAGED key start end`, which does not exist in Redis. See `docs/recovery.md`.
+//! `XDELDAMAGED key start end`, which does not exist in Redis. See `docs/operating/recovery.md`.
 
 use rivermark_commands::Command;
 use rivermark_commands::command::XDelDamaged;

@@ -1,4 +1,4 @@
-//! `XRANGEBYSCORE key min max [BY field] [COUNT n]`, which does not exist in Redis. See `docs/commands.md`.
+//! `XRANGEBYSCORE key min max [BY field] [COUNT n]`, which does not exist in Redis. See `docs/reference/commands.md`.
 
 use bytes::Bytes;
 use rivermark_commands::Query;

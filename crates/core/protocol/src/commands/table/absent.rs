@@ -17,7 +17,7 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
             "sunioncard", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks",
             "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
         ],
-        "Strings, hashes, sets, sorted sets and lists have [the commands of Redis 7.2](values.md), except LCS and SORT. \
+        "Strings, hashes, sets, sorted sets and lists have [the commands of Redis 7.2](../programming/values.md), except LCS and SORT. \
          Fields do not expire, and there are no arrays, geographical indexes, HyperLogLogs or vector sets.",
     ),
     (

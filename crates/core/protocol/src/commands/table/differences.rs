@@ -1,15 +1,16 @@
-//! How commands differ from the Redis commands of the same name, and why. `docs/commands.md` lists
+//! How commands differ from the Redis commands of the same name, and why. `docs/reference/commands.md` lists
 //! these differences. Every command must be in one of the two lists, so that a new one cannot be added
 //! without deciding which.
 
 const OWN: &str = "This command is Rivermark's own. Redis does not have it.";
 const NO_DIGESTS: &str = "IFDEQ and IFDNE are refused.";
 const ARGUMENTS_FIRST: &str = "Arguments are checked before the key is looked up.";
-const SCRIPTS: &str = "Has limits, and needs its keys on one shard: see [scripts](scripts.md).";
+const SCRIPTS: &str =
+    "Has limits, and needs its keys on one shard: see [scripts](../programming/scripts.md).";
 const KILL: &str = "Ends the scripts and functions of all shards that have run for 200 ms, even if they have written. Their writes are undone.";
 const MOVES_WHEN_FULL: &str = "Also works at `maxmemory`.";
 const REPEATS: &str = "A negative count may ask for at most a million members.";
-const SUBSCRIPTION: &str = "Is refused in a transaction. A subscriber that [may have missed a message](values.md#pubsub) is disconnected.";
+const SUBSCRIPTION: &str = "Is refused in a transaction. A subscriber that [may have missed a message](../programming/values.md#pubsub) is disconnected.";
 const PUBLICATION: &str = "Counts the receivers in the whole cluster, and needs a majority of its nodes.";
 const SUBSCRIBERS: &str = "Covers the whole cluster, or with `cluster-redirects` the node.";
 

@@ -52,7 +52,7 @@ pub(crate) fn open_ports<'a>(responses: impl Iterator<Item = &'a NodeStatus>) ->
         name_nodes(open)?
     );
     let advice = "generate a secret with `rivermark secret`, and add the same `cluster-secret = \"…\"` to the \
-        configuration of every node; docs/security.md has the steps for a running cluster";
+        configuration of every node; docs/operating/security.md has the steps for a running cluster";
     Some(Finding::new("open-port", what, advice))
 }
 

@@ -1,4 +1,4 @@
-//! Entry ids in arguments: plain ids as Redis parses them, and times. `docs/commands.md` lists which command accepts what.
+//! Entry ids in arguments: plain ids as Redis parses them, and times. `docs/reference/commands.md` lists which command accepts what.
 
 use rivermark_types::{EntryId, IsoTime, TimeId};
 
