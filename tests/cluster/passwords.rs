@@ -52,6 +52,18 @@ fn different_passwords_and_one_that_is_not_in_force_are_reported() {
 }
 
 #[test]
+fn a_stored_password_that_the_nodes_do_not_have_is_reported() {
+    let mut cluster = Cluster::start(1, 1);
+    cluster.kill(0);
+    cluster.configure(0, |config| drop(config.insert("requirepass".into(), "new".into())));
+    cluster.start_again(0);
+    let mut admin = cluster.connect(0);
+    cluster.wait_until("the login works", |_| !run(&mut admin, "AUTH new").is_error());
+    cluster.wait_until("the user is stored", |_| !run(&mut admin, "ACL SETUSER default >old").is_error());
+    wait_for_hint(&cluster, "password-overridden");
+}
+
+#[test]
 fn a_password_is_changed_through_its_files_without_a_restart() {
     let mut cluster = Cluster::start(3, 1);
     let files = tempfile::tempdir().expect("a directory");

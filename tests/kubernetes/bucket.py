@@ -1,6 +1,5 @@
 """An S3 server that pods can reach."""
 
-import signal
 import urllib.request
 
 from cluster import Cluster
@@ -15,23 +14,26 @@ class Bucket:
 
     def __init__(self, cluster: Cluster, key: str) -> None:
         self.cluster = cluster
-        self.write_config(key)
         (cluster.directory / "s3").mkdir()
-        flags = f"""-logtostderr server -ip={MACHINE} -dir=s3 -master.telemetry=false -master.peers=none -s3
-            -s3.config=s3.json -s3.port.iceberg=0 -s3.localSocket=/run/s3 -filer.localSocket=/run/filer
-            -volume.max=100 -master.volumeSizeLimitMB=256 -volume.minFreeSpace=0"""
-        self.server = cluster.spawn(WEED, *flags.split())
+        self.start(key)
         wait_until("the bucket exists", lambda: self.request("PUT", "") is not None)
 
-    def write_config(self, key: str) -> None:
+    def start(self, key: str) -> None:
         # The test itself sends no signatures.
         anonymous = {"name": "anonymous", "actions": ["Admin"]}
         user = {"name": "user", "credentials": [{"accessKey": key, "secretKey": key}], "actions": ["Admin"]}
         self.cluster.write("s3.json", {"identities": [anonymous, user]})
+        flags = f"""-logtostderr server -ip={MACHINE} -dir=s3 -master.telemetry=false -master.peers=none -s3
+            -s3.config=s3.json -s3.port.iceberg=0 -s3.localSocket=/run/s3 -filer.localSocket=/run/filer
+            -volume.max=100 -master.volumeSizeLimitMB=256 -volume.minFreeSpace=0 -volume.preStopSeconds=0"""
+        self.server = self.cluster.spawn(WEED, *flags.split())
 
     def replace_key(self, key: str) -> None:
-        self.write_config(key)
-        self.server.send_signal(signal.SIGHUP)
+        """The server reads its keys only when it starts."""
+        self.server.terminate()
+        self.server.wait(60)
+        self.start(key)
+        wait_until("the bucket is back", lambda: self.request("GET", "") is not None)
 
     def request(self, method: str, path: str) -> str:
         request = urllib.request.Request(f"{ENDPOINT}/backups{path}", method=method)

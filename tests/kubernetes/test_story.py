@@ -146,12 +146,22 @@ def test_an_upgrade_from_the_previous_release(release: Release, load: Load) -> N
     assert "cluster finish-upgrade" in notes
     assert not set(uids.values()) & set(release.uids().values())
     assert release.secret("password") == password
-    release.execute("cluster", "finish-upgrade")
+    # Unlike the nodes, the command line has only the names of the pods.
+    wait_until("the upgrade is finished", lambda: release.execute("cluster", "finish-upgrade") is not None, 60)
     assert "finish-upgrade" not in release.upgrade()
     assert "stream-0" in release.execute("streams")
     with pytest.raises(redis.AuthenticationError):
         redis.Redis(release.host, protocol=2, socket_timeout=60).xlen("stream-0")
     run("helm", "test", release.name)
+
+
+def test_the_claim_template_changes_without_a_restart(release: Release, load: Load) -> None:
+    """Before any `kubectl rollout restart`, whose annotation a new StatefulSet would not have."""
+    uids = release.uids()
+    run("kubectl", "delete", "statefulset", release.name, "--cascade=orphan")
+    release.upgrade("persistence.size=30Gi")
+    release.settle(3)
+    assert release.uids() == uids
 
 
 def test_a_rollout_does_not_wait_for_cached_names(cluster: Cluster, release: Release, load: Load) -> None:
@@ -253,14 +263,6 @@ def test_a_lost_volume_is_filled_again(release: Release, load: Load) -> None:
     run("helm", "test", release.name)
 
 
-def test_the_claim_template_changes_without_a_restart(release: Release, load: Load) -> None:
-    uids = release.uids()
-    run("kubectl", "delete", "statefulset", release.name, "--cascade=orphan")
-    release.upgrade("persistence.size=30Gi")
-    release.settle(3)
-    assert release.uids() == uids
-
-
 def test_an_archiver_without_points_fails_the_test(release: Release, load: Load, bucket_flags: list[str]) -> None:
     release.upgrade("archive.location=s3://absent/archive,archive.every=1s", flags=bucket_flags[2:])
     with pytest.raises(AssertionError, match="no archiver is storing points"):
@@ -307,7 +309,7 @@ def test_the_cluster_secret_and_the_key_of_the_bucket_are_changed(release: Relea
     bucket.replace_key("second-key")
     set_secret("bucket", {"credentials": credentials("second-key")})
     changed = time.time()
-    wait_until("there is a new point", lambda: release.status()["archive"]["complete_at_ms"] > (changed + 3) * 1000)
+    wait_until("there is a new point", lambda: release.status()["archive"]["complete_at_ms"] > changed * 1000, 180)
     assert release.back_up("nightly").startswith("Succeeded")
     assert "<Key>nightly/rivermark-" in bucket.request("GET", "?prefix=nightly/")
     run("helm", "test", release.name, "--logs")

@@ -45,6 +45,8 @@ spec:
             - {name: RIVERMARK_DATA_DIR, value: /data/$(RIVERMARK_NODE_ID_FROM_IP)}
             # The nodes' own settings, which include their addresses.
             - {name: RIVERMARK_CONFIG, value: /config/rivermark.toml}
+            - {name: RIVERMARK_PORT, value: "6379"}
+            - {name: RIVERMARK_TLS_PORT, value: "0"}
             - {name: RIVERMARK_RPC_ADDRESS, value: "127.0.0.1:16379"}
             - {name: RIVERMARK_HTTP_ADDRESS, value: "127.0.0.1:8379"}
             - {name: RIVERMARK_CLUSTER_SECRET_FILE, value: /secret/cluster-secret}

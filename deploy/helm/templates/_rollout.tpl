@@ -15,6 +15,7 @@ The ids of the nodes before this upgrade, as YAML:
 {{- define "rivermark.rollout" -}}
 {{- $name := include "rivermark.fullname" . }}
 {{- $checksum := include "rivermark.nodePodChecksum" . }}
+{{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $ready := list }}
 {{- $down := list }}
 {{- $outdated := list }}
@@ -29,7 +30,10 @@ The ids of the nodes before this upgrade, as YAML:
 {{- else }}
 {{- $down = append $down $id }}
 {{- end }}
-{{- if and $pod (ne (dig "metadata" "annotations" "rivermark/template" "" $pod) $checksum) }}
+{{- $annotations := dig "metadata" "annotations" dict $pod }}
+{{- /* A StatefulSet that is created again lacks the annotation of `kubectl rollout restart`. */}}
+{{- $losesAnnotation := and (not $statefulSet) (hasKey $annotations "kubectl.kubernetes.io/restartedAt") }}
+{{- if and $pod (or $losesAnnotation (ne (get $annotations "rivermark/template") $checksum)) }}
 {{- $outdated = append $outdated $id }}
 {{- end }}
 {{- end }}

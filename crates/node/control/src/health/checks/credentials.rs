@@ -30,7 +30,9 @@ pub(crate) fn describe_password(passwords: &[String], topology: &Topology) -> Op
     let stored = topology.users().get(DEFAULT_USER).map(|record| &record.user);
     let is_overridden = stored.is_some_and(|user| {
         let is_accepted = |clear: &String| password::is_accepted(&user.passwords, clear.as_bytes());
-        user.login == Login::Enabled && !passwords.iter().all(is_accepted)
+        // One that was removed from the files would seem to be gone.
+        let has_more = matches!(&user.passwords, Passwords::AnyOf(stored) if stored.len() > passwords.len());
+        user.login == Login::Enabled && (has_more || !passwords.iter().all(is_accepted))
     });
     Some(ConfiguredPassword {
         fingerprint,
