@@ -1,5 +1,6 @@
 //! The seeds that have values, locks and pub/sub, and what their backups and restores must keep.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use rivermark_backup::InMemoryBackup;
-use rivermark_checkers::values::{Contents, Reply, Summary};
+use rivermark_checkers::values::{Contents, HYPERLOGLOG, Reply, Summary};
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::{
     DeadlineForm, Direction, HashRead, ListRead, SetRead, SortedSetRead, TimeToLive, ValueQuery, ValueRead,
@@ -122,7 +123,19 @@ fn contents(clients: &ValueClients, saved: &Machine) -> Result<Contents> {
         let ttl = ask(Query::TimeToLive(TimeToLive { key: key(&name), form: DeadlineForm::MillisLeft }))?;
         let type_name = key_type.name().to_owned();
         let all = reply(ask(query)?)?;
-        contents.insert(name, Summary { type_name, expires: ttl != Outcome::Integer(-1), all });
+        let mut expiring_fields = BTreeSet::new();
+        if let (KeyType::Value(ValueType::Hash), Reply::Array(items)) = (key_type, &all) {
+            for item in items.iter().step_by(2) {
+                let Reply::Text(field) = item else { continue };
+                let read = ValueRead::Hash(HashRead::TimeToLive(true, false, vec![field.clone().into()]));
+                let times = ask(Query::Value(Box::new(ValueQuery { key: key(&name), read })))?;
+                if times != Outcome::Value(ValueOutcome::Mixed(vec![ValueOutcome::Integer(-1)])) {
+                    expiring_fields.insert(field.clone());
+                }
+            }
+        }
+        contents
+            .insert(name, Summary { type_name, expires: ttl != Outcome::Integer(-1), expiring_fields, all });
     }
     Ok(contents)
 }
@@ -143,6 +156,9 @@ fn reply(outcome: Outcome) -> Result<Reply> {
     let text = |bytes: Bytes| Reply::Text(String::from_utf8_lossy(&bytes).into_owned());
     let items: Vec<Bytes> = match outcome {
         Outcome::Integer(length) => return Ok(Reply::Integer(length)),
+        Outcome::Bytes(bytes) if bytes.starts_with(HYPERLOGLOG.as_bytes()) => {
+            return Ok(text(HYPERLOGLOG.into()));
+        }
         Outcome::Bytes(bytes) => return Ok(text(bytes)),
         Outcome::Value(ValueOutcome::Array(items)) => items.into_iter().flatten().collect(),
         Outcome::Value(ValueOutcome::Set(mut members)) => {

@@ -18,6 +18,8 @@ x-environment: &environment
   RIVERMARK_CLUSTER_SECRET_FILE: /secret/cluster-secret
   # The number of shards at the first start, if it is set. Later, use `rivermark cluster reshard`.
   RIVERMARK_SHARDS:
+  # `cluster` lets BullMQ find its workers on all nodes.
+  RIVERMARK_CLIENT_LIST_SCOPE:
   # For `restore -` in a container, whose root file system is read-only.
   TMPDIR: /data
   # The host cannot reach the names that nodes advertise, so its clients are given the published ports instead.

@@ -3,6 +3,7 @@
 mod audit;
 mod blocking;
 mod capacity;
+mod client_list;
 mod clocks;
 mod corruption;
 mod cross_shard;

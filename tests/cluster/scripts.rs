@@ -55,9 +55,9 @@ fn a_script_that_exceeds_a_limit_writes_nothing_and_its_refused_commands_are_nam
     ok(connection, "CONFIG SET script-cache-size 2mb");
     assert_eq!(load(connection, &large(3)).len(), 40);
 
-    run(connection, "PFADD k a");
-    run(connection, "EVAL redis.pcall('PFADD','k','a') 0");
-    let is_named = |cluster: &Cluster| has_hint(cluster, "PFADD (2)");
+    run(connection, "GEOADD k a");
+    run(connection, "EVAL redis.pcall('GEOADD','k','a') 0");
+    let is_named = |cluster: &Cluster| has_hint(cluster, "GEOADD (2)");
     cluster.wait_until("the hint comes", is_named);
     ok(connection, "CONFIG RESETSTAT");
     cluster.wait_until("the hint goes", |cluster| !is_named(cluster));

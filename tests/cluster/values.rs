@@ -46,6 +46,7 @@ fn values_count_towards_maxmemory_and_none_is_evicted() {
     let cluster = Cluster::start(1, 1);
     let mut connection = cluster.connect(0);
     let text = "x".repeat(100_000);
+    run(&mut connection, "HSETEX fields EX 600 FIELDS 1 f v");
     ok(&mut connection, "CONFIG SET maxmemory 2mb");
     let is_taken = |n: &i64| run(&mut connection, &format!("SET k{n} {text}")) == Reply::Simple("OK".into());
     let taken = (0..100).take_while(is_taken).count() as i64;
@@ -54,6 +55,9 @@ fn values_count_towards_maxmemory_and_none_is_evicted() {
         "SET a b",
         "INCR n",
         "HSET h f v",
+        "HEXPIRE fields 600 FIELDS 1 f",
+        "HGETEX fields EX 600 FIELDS 1 f",
+        "PFADD p m",
         "SADD s m",
         "ZADD z 1 m",
         "RPUSH l m",
@@ -62,7 +66,8 @@ fn values_count_towards_maxmemory_and_none_is_evicted() {
     ] {
         assert!(is_error(&run(&mut connection, refused), "OOM"), "{refused}");
     }
-    assert_eq!(run(&mut connection, "DBSIZE"), Reply::Integer(taken));
+    assert_eq!(run(&mut connection, "DBSIZE"), Reply::Integer(taken + 1));
+    assert_eq!(run(&mut connection, "HEXPIRE fields 900 XX FIELDS 1 f").items(), [Reply::Integer(1)]);
     // What frees memory still works, and a lock can be extended and released.
     ok(&mut connection, &format!("SET k1 {text} IFEQ {text} PX 60000"));
     assert_eq!(run(&mut connection, "GETDEL k0").text(), Some(text.clone()));

@@ -39,6 +39,7 @@ const DIFFERENCES: &[(&str, Part, &str)] = &[
     ("eval_ro", Part::KeySpecifications, NO_NOTES),
     ("fcall", Part::KeySpecifications, NO_NOTES),
     ("fcall_ro", Part::KeySpecifications, NO_NOTES),
+    ("pfcount", Part::KeySpecifications, NO_NOTES),
     ("getex", Part::KeySpecifications, NO_NOTES),
     ("bitfield", Part::KeySpecifications, NO_NOTES),
     ("set", Part::KeySpecifications, NO_NOTES),

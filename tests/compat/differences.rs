@@ -27,7 +27,9 @@ pub fn reason(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> Option<&'stat
 }
 
 fn needs_one_shard(name: &[u8]) -> bool {
-    ["MSETNX", "STORE", "MOVE", "MPOP", "ZUNION", "ZINTER"].iter().any(|end| name.ends_with(end.as_bytes()))
+    ["MSETNX", "MSETEX", "BITOP", "PFMERGE", "PFCOUNT", "STORE", "MOVE", "MPOP", "ZUNION", "ZINTER"]
+        .iter()
+        .any(|end| name.ends_with(end.as_bytes()))
         && name != b"RESTORE"
 }
 

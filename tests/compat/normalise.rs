@@ -54,6 +54,18 @@ fn one(command: &[Vec<u8>], reply: Reply) -> Reply {
             Reply::Integer(value) if value > 0 => masked("time"),
             other => other,
         },
+        ("HTTL" | "HPTTL" | "HEXPIRETIME" | "HPEXPIRETIME", _) if let Reply::Array(times) = &reply => {
+            Reply::Array(times.iter().map(|time| one(&[b"TTL".to_vec()], time.clone())).collect())
+        }
+        // Redis orders a small hash by the deadlines of its fields.
+        ("HGETALL", _) => sorted_pairs(reply),
+        ("HSCAN", _) if let [cursor, items] = reply.items() => {
+            let has_values = !command.iter().any(|word| word.eq_ignore_ascii_case(b"NOVALUES"));
+            Reply::Array(vec![
+                cursor.clone(),
+                if has_values { sorted_pairs(items.clone()) } else { sorted(items.clone()) },
+            ])
+        }
         ("OBJECT", "ENCODING") if reply.text().is_some_and(|name| name != "stream") => masked("engine"),
         ("KEYS" | "SMEMBERS", _) => sorted(reply),
         ("SSCAN", _) if let [cursor, members] = reply.items() => {
@@ -69,6 +81,21 @@ fn one(command: &[Vec<u8>], reply: Reply) -> Reply {
 
 fn masked(what: &str) -> Reply {
     Reply::Simple(format!("<{what}>"))
+}
+
+fn sorted_pairs(reply: Reply) -> Reply {
+    match reply {
+        Reply::Map(mut pairs) => {
+            pairs.sort_by_key(|(name, _)| name.text());
+            Reply::Map(pairs)
+        }
+        Reply::Array(items) => {
+            let mut pairs: Vec<_> = items.chunks(2).collect();
+            pairs.sort_by_key(|pair| pair[0].text());
+            Reply::Array(pairs.concat())
+        }
+        other => other,
+    }
 }
 
 fn sorted(reply: Reply) -> Reply {

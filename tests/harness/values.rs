@@ -29,7 +29,8 @@ impl Values {
                 format!("RPUSH large:list{}", members(|n| format!(" m{n}"))),
             ]
         });
-        let lines: Vec<_> = (0..self.count).map(|n| small(n).0).chain(large).collect();
+        let expiry = format!("HPEXPIREAT large:hash {DEADLINE_MS} FIELDS 2 f0 f{}", LARGE_MEMBERS - 1);
+        let lines: Vec<_> = (0..self.count).map(|n| small(n).0).chain(large).chain([expiry]).collect();
         for chunk in lines.chunks(PIPELINE) {
             let replies = pipeline(connection, chunk);
             assert_eq!(replies.iter().find(|reply| reply.is_error()), None);
@@ -50,6 +51,10 @@ impl Values {
             ("PEXPIRETIME v:0".to_owned(), DEADLINE_MS.to_string()),
             ("HLEN large:hash".to_owned(), LARGE_MEMBERS.to_string()),
             (format!("HGET large:hash f{last}"), last.to_string()),
+            (
+                format!("HPEXPIRETIME large:hash FIELDS 3 f0 f1 f{last}"),
+                format!("{DEADLINE_MS} -1 {DEADLINE_MS}"),
+            ),
             ("SCARD large:set".to_owned(), LARGE_MEMBERS.to_string()),
             ("ZCOUNT large:zset 10 +inf".to_owned(), (LARGE_MEMBERS - 20).to_string()),
             (format!("ZRANGE large:zset {last} -1"), format!("m{last}")),
@@ -77,6 +82,12 @@ fn small(n: u64) -> (String, String, String) {
             format!("a 0.5 b {n}"),
         ),
         4 => (format!("RPUSH v:{n} a {n} a"), format!("LRANGE v:{n} 0 -1"), format!("a {n} a")),
+        5 => (
+            format!("HSETEX v:{n} PXAT {DEADLINE_MS} FIELDS 1 f {n}"),
+            format!("HPEXPIRETIME v:{n} FIELDS 1 f"),
+            DEADLINE_MS.to_string(),
+        ),
+        6 => (format!("PFADD v:{n} a b c"), format!("PFCOUNT v:{n}"), "3".to_owned()),
         _ => (format!("SET v:{n} {n:032}"), format!("GET v:{n}"), format!("{n:032}")),
     }
 }

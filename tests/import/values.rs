@@ -2,7 +2,7 @@
 
 use rivermark_tests::{Cluster, Flavor, RedisServer, Reply};
 
-use crate::import::client::{Client, both_sides, wait_until};
+use crate::import::client::{Client, both_sides, number, wait_until};
 use crate::import::program::{Import, import};
 use crate::import::redis_cluster::RedisCluster;
 
@@ -315,16 +315,73 @@ fn what_rivermark_lacks_is_reported_as_left_behind() {
     let mut new = Client::open(cluster.port(0));
     old.run("HSET fields f v g v; HSET plain f v");
     let mut expected = vec!["2 values"];
-    // Older versions refuse these.
-    if !old.send("HEXPIRE fields 900 FIELDS 1 g").is_error() {
-        expected.push(r#"the TTLs of fields in "fields". These"#);
-    }
+    // Older versions refuse it.
     if !old.send("ARSET array 7 a").is_error() {
         expected.push("1 key of type array");
     }
     import(&old, &new, "--values --dry-run").exits_with(0, &expected);
     import(&old, &new, "--values").exits_with(0, &expected);
     assert!(are_copied(&mut old, &mut new, "fields plain"));
+}
+
+/// Returns whether each field has about this many seconds left, or -1.
+fn have_seconds_left(client: &mut Client, key: &str, fields: &[(&str, i64)]) -> bool {
+    fields.iter().all(|(field, seconds)| {
+        let left = number(&client.send(&format!("HTTL {key} FIELDS 1 {field}")).items()[0]);
+        if *seconds < 0 { left == *seconds } else { (seconds - 120..=seconds + 2).contains(&left) }
+    })
+}
+
+fn fields_keep_their_deadlines(flavor: Flavor) {
+    let server = RedisServer::start_flavor(flavor, &[]);
+    let cluster = Cluster::start(1, 1);
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
+    fill(&mut old, 0..2500);
+    old.run("HSET small f0 0 f1 1 f2 2 f3 3; PFADD visitors a b c");
+    let for_both = |client: &mut Client, line: &str| {
+        client.run(&["small", "large-hash"].map(|key| line.replace("KEY", key)).join(";"));
+    };
+    let both_have = |client: &mut Client, fields: &[(&str, i64)]| {
+        ["small", "large-hash"].iter().all(|key| have_seconds_left(client, key, fields))
+    };
+    for_both(&mut old, "HEXPIRE KEY 900 FIELDS 2 f0 f1");
+    old.run("HSETEX gone PX 500 FIELDS 1 f v; SAVE");
+    wait_until("a hash of the file has expired", || old.send("HGET gone f").is_null());
+    let file = server.directory().join("dump.rdb");
+    Import::start(&format!("{} --to 127.0.0.1:{} --values", file.display(), new.port), &[])
+        .exits_with(0, &["Equal"]);
+    assert!(both_have(&mut new, &[("f0", 900), ("f1", 900), ("f2", -1)]));
+    old.run("PFCOUNT visitors");
+    import(&old, &new, "--values --check").exits_with(0, &["Equal"]);
+    for client in [&mut old, &mut new] {
+        client.run_all((0..5000).map(|n| format!("PFADD visitors {n}")));
+    }
+    assert_eq!(new.number("PFCOUNT visitors"), old.number("PFCOUNT visitors"));
+    for_both(&mut old, "HEXPIRE KEY 5000 FIELDS 1 f0");
+    import(&old, &new, "--values --check").exits_with(1, &["the TTL of a field differs"]);
+
+    new.run("FLUSHALL");
+    let mut following = import(&old, &new, "--values --follow");
+    following.prints("press Enter");
+    for_both(&mut old, "HPERSIST KEY FIELDS 1 f1; HEXPIRE KEY 700 FIELDS 1 f2; HEXPIRE KEY 6 FIELDS 1 f3");
+    wait_until("the deadlines are copied", || both_have(&mut new, &[("f0", 5000), ("f1", -1), ("f2", 700)]));
+    // That the copy has lost a field by itself is no conflict.
+    wait_until("a field has expired", || both_have(&mut new, &[("f3", -2)]));
+    for_both(&mut old, "HSET KEY f1 changed");
+    following.press_enter();
+    following.exits_with(0, &["Equal"]);
+    assert!(are_copied(&mut old, &mut new, "small large-hash"));
+}
+
+#[test]
+fn fields_of_redis_keep_their_deadlines() {
+    fields_keep_their_deadlines(Flavor::Newest);
+}
+
+#[test]
+fn fields_of_valkey_keep_their_deadlines() {
+    fields_keep_their_deadlines(Flavor::Valkey);
 }
 
 #[test]
@@ -337,9 +394,9 @@ fn functions_are_copied_and_missing_commands_are_named() {
             !client.connection.command(&["FUNCTION", "LOAD", "REPLACE", &code]).expect("a reply").is_error()
         );
     };
-    old.run("XADD s 1-0 f v; PFADD visitors a; PFADD visitors b");
+    old.run("XADD s 1-0 f v; GEOADD places 1 1 a; GEOADD places 2 2 b");
     load(&mut old, "first");
-    import(&old, &new, "").exits_with(0, &["Rivermark does not have: PFADD (2)."]);
+    import(&old, &new, "").exits_with(0, &["Rivermark does not have: GEOADD (2)."]);
     load(&mut old, "second");
     for options in ["", "--check", "--dry-run"] {
         import(&old, &new, options).exits_with(1, &["the library own, which differs"]);

@@ -43,6 +43,9 @@ pub struct ValueClients {
     has_scripts: bool,
     /// Whether the cluster has had the version from the start in which messages are part of a commit.
     has_logged_messages: bool,
+    /// The same for the version in which fields expire, and HyperLogLogs exist.
+    has_field_expiry: bool,
+    is_lock_a_field: bool,
     random: RefCell<StdRng>,
     values: RefCell<Values>,
     pubsub: RefCell<PubSub>,
@@ -69,12 +72,15 @@ impl ValueClients {
         let values = RefCell::new(Values { counters, work_lists, ..Values::default() });
         let random = RefCell::new(StdRng::seed_from_u64(seed));
         let has_logged_messages = has_scripts && version >= versions::LOGGED_MESSAGES;
+        let has_field_expiry = has_scripts && version >= versions::FIELD_DEADLINES;
         Self {
             recorder,
             nodes,
             tags,
             has_scripts,
             has_logged_messages,
+            has_field_expiry,
+            is_lock_a_field: has_field_expiry && seed.count_ones().is_multiple_of(2),
             random,
             values,
             pubsub: RefCell::default(),

@@ -4,6 +4,10 @@
 # These libraries use keys of different slots in one command or script.
 shards: 1
 
+config:
+  # BullMQ finds its workers with CLIENT LIST.
+  client-list-scope: cluster
+
 # To admit the routers of router-sidecar.yaml, which hold the cluster secret:
 # networkPolicy:
 #   routersFrom:

@@ -6,12 +6,10 @@ LEFT_OUT = (
     LeftOut(
         "needs a command for values that Rivermark does not have",
         (
-            "*test_cluster.py::TestClusterRedisCommands::test_cluster_bitop*",
             "*test_cluster.py::TestClusterRedisCommands::test_cluster_blmovem*",
             "*test_cluster.py::TestClusterRedisCommands::test_cluster_georadius*",
             "*test_cluster.py::TestClusterRedisCommands::test_cluster_geosearchstore",
             "*test_cluster.py::TestClusterRedisCommands::test_cluster_lmovem*",
-            "*test_cluster.py::TestClusterRedisCommands::test_cluster_pf*",
             "*test_cluster.py::TestClusterRedisCommands::test_cluster_sort_store",
             "*test_cluster.py::TestClusterRedisCommands::test_geosearchstore_dist",
         ),

@@ -33,6 +33,12 @@ const STRING: &[&str] = &[
     "GETEX K |PERSIST|EX_1000",
     "MSET K T K T",
     "SETBIT K 7|15 0|1",
+    "BITPOS K 0|1|1|2 |I|I_I|I_I_BIT",
+    "DIGEST K",
+    "SET K T IFDEQ|IFDNE 65cd25028f98f158|65cd25028f98f158|1 |GET",
+    "DELEX K IFDEQ|IFDNE 65cd25028f98f158|65CD25028F98F158|1",
+    "MSETEX 1 K T |NX|XX |EX_1000|KEEPTTL|PXAT_1|EX_0",
+    "INCREX K |BYINT_N|BYFLOAT_S ||LBOUND_I ||UBOUND_I |SATURATE ||EX_1000|PERSIST|EX_1000_ENX",
     "BITFIELD K |OVERFLOW_SAT|OVERFLOW_FAIL SET|INCRBY u3|i3 5|13 I",
 ];
 const HASH: &[&str] = &[
@@ -46,7 +52,14 @@ const HASH: &[&str] = &[
     "HSETNX K M T",
     "HSTRLEN K M",
     "HSCAN K 0 |MATCH_[mn] |COUNT_100 ||NOVALUES",
+    "HEXPIRE K 1000|5000|0 ||NX|XX FIELDS 2 M M",
+    "HPEXPIREAT K 9000000000000|9000000000001|1 |NX|XX|GT|LT FIELDS 2|2|2|1|3 M M",
+    "HTTL|HPEXPIRETIME|HPERSIST|HGETDEL K FIELDS 2 M M",
+    "HGETEX K |PERSIST|EX_1000|PXAT_1|PXAT_9000000000000 FIELDS 2 M M",
+    "HSETEX K ||FNX|FXX |KEEPTTL|EX_1000|PXAT_1|EXAT_9000000000 FIELDS 1_M_T|2_M_T_M_T",
 ];
+/// Their key has a name of its own. GET is left out, because PFCOUNT stores no count in the string here.
+const HYPERLOGLOG: &[&str] = &["PFADD K |M |M", "PFADD K M M M", "PFCOUNT K", "STRLEN K"];
 const SET: &[&str] = &[
     "SADD|SADD|SREM K M |M |M",
     "SMEMBERS|SCARD K",
@@ -87,6 +100,9 @@ const LIST: &[&str] = &[
 /// Commands whose keys must be on one shard, each with its type.
 const WITH_SEVERAL_KEYS: &[(&str, &str)] = &[
     ("string", "MSETNX K T K T"),
+    ("string", "MSETEX 2 K T K T |NX|XX |EX_1000|KEEPTTL"),
+    ("string", "BITOP AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE K K |K"),
+    ("distinct", "PFMERGE|PFCOUNT K |K |K"),
     ("set", "SUNIONSTORE|SINTERSTORE|SDIFFSTORE K K K"),
     ("set", "SMOVE K K M"),
     ("zset", "ZUNION|ZINTER 2 K K |WEIGHTS_S_S |AGGREGATE_MIN|AGGREGATE_MAX WITHSCORES"),
@@ -107,7 +123,11 @@ impl Generator<'_> {
             let (kind, template) = WITH_SEVERAL_KEYS[self.random.random_range(0..WITH_SEVERAL_KEYS.len())];
             return self.fill(template, kind);
         }
-        let (kind, templates) = TYPES[self.random.random_range(0..TYPES.len())];
+        let (kind, templates) = if self.chance(0.1) {
+            ("distinct", HYPERLOGLOG)
+        } else {
+            TYPES[self.random.random_range(0..TYPES.len())]
+        };
         let template = self.pick(templates);
         self.fill(&template, kind)
     }
@@ -145,6 +165,10 @@ impl Generator<'_> {
                 "M" if name == LARGE => format!("m{}", self.random.random_range(0..400)),
                 "I" if name == LARGE && self.chance(0.7) => self.random.random_range(-300..300).to_string(),
                 "S" | "B" if name == LARGE && self.chance(0.8) => self.random.random_range(0..90).to_string(),
+                "K" if name == "distinct" => {
+                    let name = self.pick(&["distinct", "distinct2", "list"]);
+                    self.key_named(&name)
+                }
                 "K" if name != LARGE && self.chance(0.2) => self.key(),
                 "K" => self.key_named(name),
                 "T" => self.pick(TEXTS),

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::reply::{Answer, ERR, Reply, integer};
+use super::hash::Hash;
+use super::reply::{Answer, ERR, HYPERLOGLOG, Reply, integer};
 
 /// A count of random members that covers any collection of the workload.
-const ALL: &str = "100";
+pub(super) const ALL: &str = "100";
 
 #[derive(Clone, Debug)]
 pub(super) enum Value {
     String(String),
-    Hash(BTreeMap<String, String>),
+    /// A string in the format of a HyperLogLog, with so few elements that its count is exact.
+    HyperLogLog(BTreeSet<String>),
+    Hash(Hash),
     Set(BTreeSet<String>),
     SortedSet(BTreeMap<String, i64>),
     List(Vec<String>),
@@ -22,7 +25,7 @@ pub(super) enum Value {
 impl Value {
     pub(super) fn empty_for(command: &str) -> Self {
         match command.chars().next() {
-            Some('H') => Self::Hash(BTreeMap::new()),
+            Some('H') => Self::Hash(Hash::default()),
             Some('S') => Self::Set(BTreeSet::new()),
             Some('Z') => Self::SortedSet(BTreeMap::new()),
             Some('X') => Self::Stream(0),
@@ -32,7 +35,7 @@ impl Value {
 
     pub(super) fn type_name(&self) -> &'static str {
         match self {
-            Self::String(_) => "string",
+            Self::String(_) | Self::HyperLogLog(_) => "string",
             Self::Hash(_) => "hash",
             Self::Set(_) => "set",
             Self::SortedSet(_) => "zset",
@@ -48,7 +51,8 @@ impl Value {
     pub(super) fn all(&self) -> Reply {
         match self {
             Self::String(text) => Reply::text(Some(text)),
-            Self::Hash(fields) => fields_and_values(fields),
+            Self::HyperLogLog(_) => Reply::text(Some(HYPERLOGLOG)),
+            Self::Hash(hash) => hash.all(),
             Self::Set(members) => Reply::texts(members),
             Self::SortedSet(scores) => with_scores(&ranked(scores)),
             Self::List(items) => Reply::texts(items),
@@ -58,7 +62,7 @@ impl Value {
 
     pub(super) fn apply(&mut self, name: &str, arguments: &[&str]) -> Answer {
         match (self, name) {
-            (Self::Hash(fields), _) => apply_to_hash(fields, name, arguments),
+            (Self::Hash(hash), _) => hash.apply(name, arguments),
             (Self::Set(members), _) => Ok(apply_to_set(members, name, arguments)),
             (Self::SortedSet(scores), _) => apply_to_sorted_set(scores, name, arguments),
             (Self::List(items), _) => apply_to_list(items, name, arguments),
@@ -73,58 +77,13 @@ impl Value {
     }
 }
 
-fn unknown(name: &str, arguments: &[&str]) -> ! {
+pub(super) fn unknown(name: &str, arguments: &[&str]) -> ! {
     panic!("the model does not know {name} with {arguments:?}")
 }
 
 /// The reply of a scan whose COUNT covers the collection.
-fn only_page(items: Reply) -> Reply {
+pub(super) fn only_page(items: Reply) -> Reply {
     Reply::Array(vec![Reply::text(Some(0)), items])
-}
-
-fn fields_and_values(fields: &BTreeMap<String, String>) -> Reply {
-    Reply::texts(fields.iter().flat_map(|(field, text)| [field, text]))
-}
-
-fn apply_to_hash(fields: &mut BTreeMap<String, String>, name: &str, arguments: &[&str]) -> Answer {
-    Ok(match (name, arguments) {
-        ("HSET" | "HMSET", pairs) => {
-            let before = fields.len();
-            for pair in pairs.chunks(2) {
-                fields.insert(pair[0].to_owned(), pair[1].to_owned());
-            }
-            let added = fields.len() - before;
-            if name == "HSET" { Reply::count(added) } else { Reply::ok() }
-        }
-        ("HSETNX", [field, _]) if fields.contains_key(*field) => Reply::count(0),
-        ("HSETNX", pair) => apply_to_hash(fields, "HSET", pair)?,
-        ("HGET", [field]) => Reply::text(fields.get(*field)),
-        ("HMGET", names) => Reply::Array(names.iter().map(|field| Reply::text(fields.get(*field))).collect()),
-        ("HGETALL", []) => fields_and_values(fields),
-        ("HSCAN", ["0", "COUNT", _]) => only_page(fields_and_values(fields)),
-        ("HDEL", names) => {
-            let before = fields.len();
-            for name in names {
-                fields.remove(*name);
-            }
-            Reply::count(before - fields.len())
-        }
-        ("HEXISTS", [field]) => Reply::count(fields.contains_key(*field)),
-        ("HKEYS", []) | ("HRANDFIELD", [ALL]) => Reply::texts(fields.keys()),
-        ("HVALS", []) => {
-            let mut texts: Vec<_> = fields.values().collect();
-            texts.sort();
-            Reply::texts(texts)
-        }
-        ("HSTRLEN", [field]) => Reply::count(fields.get(*field).map_or(0, String::len)),
-        ("HLEN", []) => Reply::count(fields.len()),
-        ("HINCRBY", [field, amount]) => {
-            let sum = fields.get(*field).map_or(Ok(0), |text| integer(text))? + integer(amount)?;
-            fields.insert((*field).to_owned(), sum.to_string());
-            Reply::Integer(sum)
-        }
-        _ => unknown(name, arguments),
-    })
 }
 
 fn apply_to_set(members: &mut BTreeSet<String>, name: &str, arguments: &[&str]) -> Reply {

@@ -3,6 +3,7 @@
 mod checker;
 mod collections;
 pub mod counters;
+mod hash;
 pub mod locks;
 mod model;
 pub mod pops;
@@ -11,4 +12,4 @@ pub mod sequences;
 
 pub use checker::{Values, check};
 pub use model::{Contents, DUMP, Model, Summary};
-pub use reply::Reply;
+pub use reply::{HYPERLOGLOG, Reply};

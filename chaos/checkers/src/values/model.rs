@@ -2,7 +2,7 @@
 //!
 //! Scores are integers, a stream is only a length, and a deadline never passes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::collections::{Value, positions};
 use super::reply::{Answer, ERR, Reply, WRONG_TYPE, integer};
@@ -18,6 +18,7 @@ pub struct Summary {
     /// As TYPE returns it.
     pub type_name: String,
     pub expires: bool,
+    pub expiring_fields: BTreeSet<String>,
     /// The reply to GET, HGETALL, SMEMBERS, ZRANGE with WITHSCORES, LRANGE or XLEN.
     pub all: Reply,
 }
@@ -46,6 +47,11 @@ impl Model {
         let summary = |Stored { value, expires }: &Stored| Summary {
             type_name: value.type_name().to_owned(),
             expires: *expires,
+            expiring_fields: if let Value::Hash(hash) = value {
+                hash.expiring.clone()
+            } else {
+                BTreeSet::new()
+            },
             all: value.all(),
         };
         self.keys.iter().map(|(key, stored)| (key.clone(), summary(stored))).collect()
@@ -115,6 +121,35 @@ impl Model {
                 self.set(key, text, &[])?;
                 self.set(other, other_text, &[])?
             }
+            ["MSETEX", "2", key, text, other, other_text, "NX", "PX", time] => {
+                let are_new = !self.exists(key) && !self.exists(other);
+                if are_new {
+                    self.set(key, text, &["PX", time])?;
+                    self.set(other, other_text, &["PX", time])?;
+                }
+                Reply::count(are_new)
+            }
+            ["INCREX", key, "BYINT", amount, "EX", time] => {
+                let sum = self.try_apply(&["INCRBY", key, amount])?;
+                self.try_apply(&["EXPIRE", key, time])?;
+                Reply::Array(vec![sum, Reply::Integer(integer(amount)?)])
+            }
+            ["BITOP", "OR", to, from] => {
+                let text = self.string(from)?.unwrap_or_default().to_owned();
+                self.keys.remove(to);
+                if !text.is_empty() {
+                    self.set(to, &text, &[])?;
+                }
+                Reply::count(text.len())
+            }
+            ["PFADD", key, element] => self.add_distinct(key, BTreeSet::from([element.to_owned()])),
+            ["PFMERGE", to, from] => {
+                self.add_distinct(to, self.distinct(from));
+                Reply::ok()
+            }
+            ["PFCOUNT", ref keys @ ..] => {
+                Reply::count(keys.iter().flat_map(|key| self.distinct(key)).collect::<BTreeSet<_>>().len())
+            }
             ["MSETNX", key, text] => self.try_apply(&["SETNX", key, text])?,
             ["GETSET", key, text] => self.set(key, text, &["GET"])?,
             ["GETEX", key, "PERSIST"] => {
@@ -151,7 +186,7 @@ impl Model {
             | [name @ ("ZUNION" | "ZINTER" | "ZDIFF"), "2", first, second, "WITHSCORES"] => {
                 self.combine(name, [first, second]).0.all()
             }
-            [name @ ("SINTERCARD" | "ZINTERCARD"), "2", first, second] => {
+            [name @ ("SINTERCARD" | "SUNIONCARD" | "SDIFFCARD" | "ZINTERCARD"), "2", first, second] => {
                 Reply::count(self.combine(name, [first, second]).1)
             }
             ["LPUSHX" | "RPUSHX" | "LINSERT", key, ..] if !self.exists(key) => Reply::count(0),
@@ -180,6 +215,22 @@ impl Model {
             [name, key, ref arguments @ ..] => self.apply_to_collection(name, key, arguments)?,
             _ => panic!("the model does not know {words:?}"),
         })
+    }
+
+    fn distinct(&self, key: &str) -> BTreeSet<String> {
+        match self.keys.get(key).map(|stored| &stored.value) {
+            Some(Value::HyperLogLog(elements)) => elements.clone(),
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// Replies whether any element was new.
+    fn add_distinct(&mut self, key: &str, added: BTreeSet<String>) -> Reply {
+        let before = self.distinct(key);
+        let value = Value::HyperLogLog(&before | &added);
+        let expires = self.keys.get(key).is_some_and(|stored| stored.expires);
+        self.keys.insert(key.to_owned(), Stored { value, expires });
+        Reply::count(!added.is_subset(&before))
     }
 
     /// Replies with the new length.

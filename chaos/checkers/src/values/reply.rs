@@ -2,6 +2,8 @@
 
 pub(super) const WRONG_TYPE: &str = "WRONGTYPE";
 pub(super) const ERR: &str = "ERR";
+/// How such a string begins. The model does not know its other bytes.
+pub const HYPERLOGLOG: &str = "HYLL";
 
 /// Members of hashes and sets are sorted, and a positive TTL is 1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -34,6 +34,13 @@ const RELEASE_TEXT: &str = "
 const REDLOCK_ACQUIRE: &str = "96da70f7716f27d278a5218544df37fd8b0a5e4c";
 const REDLOCK_EXTEND: &str = "aed6f382e410db8ba7926d4e5e9aab410bf2a78a";
 const REDLOCK_RELEASE: &str = "e4612211c9f8f51c257e26e056b0a654b3187242";
+/// For a lock that is a field of a hash.
+const FIELD_EXTEND: &str = "
+    if redis.call('hget', KEYS[1], 'holder') ~= ARGV[1] then return 0 end
+    return redis.call('hpexpire', KEYS[1], ARGV[2], 'fields', 1, 'holder')[1]";
+const FIELD_RELEASE: &str = "
+    if redis.call('hget', KEYS[1], 'holder') ~= ARGV[1] then return 0 end
+    return #redis.call('hgetdel', KEYS[1], 'fields', 1, 'holder')";
 
 /// A command between two readings of its shard's clock.
 struct Attempt {
@@ -46,6 +53,7 @@ struct Attempt {
 struct Contender {
     caller: Caller,
     key: String,
+    is_field: bool,
     /// A stream with the same hash tag, whose ids show the time.
     clock: String,
 }
@@ -54,7 +62,12 @@ pub async fn run(clients: &ValueClients, client: usize, is_over: &dyn Fn() -> bo
     let tag = &clients.tags[clients.tags.len() - 1];
     let key = format!("{tag}lock");
     let clock = format!("{tag}lock-clock");
-    let mut contender = Contender { caller: clients.caller(Some(client as u64)), key, clock };
+    let mut contender = Contender {
+        caller: clients.caller(Some(client as u64)),
+        key,
+        is_field: clients.is_lock_a_field,
+        clock,
+    };
     for number in (0u64..).take_while(|_| !is_over()) {
         let hold = contender.hold(&format!("{client}-{number}")).await?;
         clients.values.borrow_mut().holds.extend(hold);
@@ -86,7 +99,17 @@ impl Contender {
             &["EVAL", RELEASE_TEXT, "1", key, token],
             &["EVALSHA", REDLOCK_RELEASE, "1", key, token],
         ];
-        let acquisition = self.attempt(&acquisitions).await?;
+        let of_field: [&[&str]; 3] = [
+            &["HSETEX", key, "FNX", "PX", ttl, "FIELDS", "1", "holder", token],
+            &["EVAL", FIELD_EXTEND, "1", key, token, ttl],
+            &["EVAL", FIELD_RELEASE, "1", key, token],
+        ];
+        let [acquisitions, extensions, releases] = if self.is_field {
+            of_field.each_ref().map(std::slice::from_ref)
+        } else {
+            [&acquisitions[..], &extensions, &releases]
+        };
+        let acquisition = self.attempt(acquisitions).await?;
         if acquisition.has_succeeded != Ok(true) {
             return Ok(None);
         }
@@ -101,7 +124,7 @@ impl Contender {
         for extensions_left in (0..=self.caller.random.random_range(0..=EXTENSIONS_MAX)).rev() {
             self.caller.pause(PAUSE_MS_MAX).await;
             let is_release = extensions_left == 0;
-            let attempt = self.attempt(if is_release { &releases } else { &extensions }).await?;
+            let attempt = self.attempt(if is_release { releases } else { extensions }).await?;
             match attempt.has_succeeded {
                 Ok(true) => hold.confirmed_ns = attempt.invoked_ns,
                 Ok(false) => hold.lost_by_ms = hold.lost_by_ms.or(attempt.after_ms),

@@ -1,16 +1,19 @@
 //! Clients that send all other commands of values, each to keys of its own.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rivermark_checkers::values::sequences::{Sequence, Step};
-use rivermark_checkers::values::{Contents, DUMP, Model, Reply, Summary};
+use rivermark_checkers::values::{Contents, DUMP, HYPERLOGLOG, Model, Reply, Summary};
 use rivermark_resp::{Reply as Wire, encode};
 use rivermark_workload::Connection;
 
 use crate::workload::values::caller::{Caller, Failure, reply};
 use crate::workload::values::templates::{
-    GENERIC, KEY, MOVE, MSET, NEWER_COMMANDS, NUMBER, OTHER, REFILL, TYPES, Template, WORD, XADD,
+    GENERIC, HYPERLOGLOG_COMMANDS, KEY, MOVE, MSET, NEWER_COMMANDS, NEWEST_COMMANDS, NUMBER, OTHER, REFILL,
+    TYPES, Template, WORD, XADD,
 };
 use crate::workload::values::{ValueClients, scripts};
 
@@ -39,6 +42,7 @@ async fn run_one(clients: &ValueClients, is_over: &dyn Fn() -> bool) {
     let number = clients.values.borrow().sequences.len();
     // The keys of a script must be on one shard.
     let has_scripts = clients.has_scripts && !number.is_multiple_of(3);
+    let has_newest = has_scripts && clients.has_field_expiry;
     let stride = if has_scripts { clients.tags.len() } else { 1 };
     let tags = clients.tags.iter().cycle().skip(number).step_by(stride);
     let keys: Vec<String> =
@@ -52,8 +56,18 @@ async fn run_one(clients: &ValueClients, is_over: &dyn Fn() -> bool) {
             // Only an exact model notices one repeated pop beside those of unknown outcome.
             let template = if model.type_name(&keys[0]) == "none" { REFILL } else { MOVE };
             vec![fill(&mut caller.random, template, &keys[0], &keys[1])]
+        } else if has_newest && number % 9 == 5 {
+            let template = pick(&mut caller.random, HYPERLOGLOG_COMMANDS);
+            let first = caller.random.random_range(0..KEYS);
+            vec![fill(&mut caller.random, template, &keys[first], &keys[(first + 1) % KEYS])]
         } else if has_scripts && caller.random.random() {
-            choose_newer(&mut caller.random, &model, &keys)
+            let is_newest = has_newest && caller.random.random();
+            choose_newer(
+                &mut caller.random,
+                if is_newest { &NEWEST_COMMANDS } else { &NEWER_COMMANDS },
+                &model,
+                &keys,
+            )
         } else if clients.has_scripts && caller.random.random_bool(MSET_SHARE) {
             vec![fill(&mut caller.random, MSET, &keys[0], &keys[1])]
         } else {
@@ -117,6 +131,10 @@ fn normalized(name: &str, wire: &Wire) -> Reply {
     };
     match (name, reply(wire), wire.items()) {
         ("TTL", Reply::Integer(seconds), _) => Reply::Integer(seconds.min(1)),
+        ("HTTL", _, fields) => Reply::Array(fields.iter().map(|field| normalized("TTL", field)).collect()),
+        ("GET", ..) if matches!(wire, Wire::Bulk(bytes) if bytes.starts_with(HYPERLOGLOG.as_bytes())) => {
+            Reply::Text(HYPERLOGLOG.to_owned())
+        }
         ("HGETALL", Reply::Array(items), _) => sorted(&items, 2),
         (_, Reply::Array(items), _) if UNORDERED.contains(&name) => sorted(&items, 1),
         ("HSCAN", _, [cursor, page]) => Reply::Array(vec![reply(cursor), normalized("HGETALL", page)]),
@@ -145,10 +163,15 @@ fn choose_step(random: &mut StdRng, model: &Model, keys: &[String]) -> Vec<Vec<S
 }
 
 /// One or two of the newer commands, on two keys that have their type or do not exist.
-fn choose_newer(random: &mut StdRng, model: &Model, keys: &[String]) -> Vec<Vec<String>> {
+fn choose_newer(
+    random: &mut StdRng,
+    commands: &[(&str, &[Template])],
+    model: &Model,
+    keys: &[String],
+) -> Vec<Vec<String>> {
     let key = &keys[random.random_range(0..KEYS)];
     let type_name = model.type_name(key);
-    let Some((_, templates)) = NEWER_COMMANDS.into_iter().find(|(name, _)| *name == type_name) else {
+    let Some((_, templates)) = commands.iter().find(|(name, _)| *name == type_name) else {
         return vec![choose_typed(random, model, key)];
     };
     let other =
@@ -200,8 +223,21 @@ pub async fn read(connection: &mut Connection, keys: &[String], prefix: &str) ->
             let words: Vec<&str> =
                 read_all.iter().map(|word| if *word == KEY { name } else { word }).collect();
             let all = normalized(words[0], &connection.command(&words).await?);
-            contents.insert(key.clone(), Summary { type_name, expires: ttl != Wire::Integer(-1), all });
+            let expiring_fields =
+                if type_name == "hash" { expiring_fields(connection, name).await? } else { BTreeSet::new() };
+            contents.insert(
+                key.clone(),
+                Summary { type_name, expires: ttl != Wire::Integer(-1), expiring_fields, all },
+            );
         }
     }
     Ok(contents)
+}
+
+/// A cluster of an earlier version refuses HTTL, and has none.
+async fn expiring_fields(connection: &mut Connection, key: &str) -> Result<BTreeSet<String>> {
+    let count = WORDS.len().to_string();
+    let times = connection.command(&[&["HTTL", key, "FIELDS", &count][..], &WORDS].concat()).await?;
+    let fields = WORDS.iter().zip(times.items()).filter(|(_, time)| matches!(time, Wire::Integer(0..)));
+    Ok(fields.map(|(field, _)| (*field).to_owned()).collect())
 }

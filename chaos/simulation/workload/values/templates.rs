@@ -89,3 +89,24 @@ pub const NEWER_COMMANDS: [(&str, &[Template]); 5] = [
         &["LPUSHX", OTHER, WORD], &["RPUSHX", KEY, WORD], &["LINSERT", KEY, "BEFORE", WORD, WORD], MOVE, &["LPOS", KEY, WORD],
     ]),
 ];
+
+/// The commands that each type has from version 12 on. Their keys must be on one shard.
+#[rustfmt::skip]
+pub const NEWEST_COMMANDS: [(&str, &[Template]); 3] = [
+    ("string", &[
+        &["MSETEX", "2", KEY, WORD, OTHER, WORD, "NX", "PX", LONG], &["MSETEX", "2", OTHER, WORD, OTHER, WORD, "NX", "PX", LONG],
+        &["INCREX", KEY, "BYINT", NUMBER, "EX", LONG], &["BITOP", "OR", OTHER, KEY],
+    ]),
+    ("hash", &[
+        &["HSETEX", KEY, "PX", LONG, "FIELDS", "1", WORD, WORD], &["HEXPIRE", KEY, LONG, "NX", "FIELDS", "1", WORD],
+        &["HPEXPIRE", KEY, "0", "FIELDS", "1", WORD], &["HPERSIST", KEY, "FIELDS", "1", WORD], &["HTTL", KEY, "FIELDS", "1", WORD],
+        &["HGETEX", KEY, "EX", LONG, "FIELDS", "1", WORD], &["HGETDEL", KEY, "FIELDS", "1", WORD],
+    ]),
+    ("set", &[&["SUNIONCARD", "2", KEY, OTHER], &["SDIFFCARD", "2", KEY, OTHER]]),
+];
+
+/// For a sequence whose keys hold only HyperLogLogs, and are on one shard.
+#[rustfmt::skip]
+pub const HYPERLOGLOG_COMMANDS: &[Template] = &[
+    &["PFADD", KEY, WORD], &["PFADD", KEY, NUMBER], &["PFCOUNT", KEY], &["PFCOUNT", KEY, OTHER], &["PFMERGE", OTHER, KEY], &["DEL", KEY],
+];

@@ -64,8 +64,8 @@ pub use slice::{ReadProgress, Slice};
 pub use standby::{Fragment, StageMode, StandbyCommand};
 pub use transaction::{Step, Transaction};
 pub use value::{
-    Comparison, HashWrite, ListWrite, SetCondition, SetExpiry, SetReply, SetString, SetWrite, SortedSetWrite,
-    StringWrite, ValueCommand, ValueWrite, WriteProperties, ZAddOptions,
+    BoundedIncrement, Comparison, Existing, HashWrite, ListWrite, SetCondition, SetExpiry, SetReply,
+    SetString, SetWrite, SortedSetWrite, StringWrite, ValueCommand, ValueWrite, WriteProperties, ZAddOptions,
 };
 
 /// One replicated change. Each variant is one Redis command or subcommand, unless its comment says otherwise.

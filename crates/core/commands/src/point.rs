@@ -106,7 +106,9 @@ pub enum PointError {
     PointGone,
     #[error("some entries of {} cannot be read", .0.name().escape_ascii())]
     Unreadable(StreamKey),
-    #[error("the standby's keys are not those from which the changes were computed")]
+    #[error(
+        "the standby's keys are not those from which the changes were computed, or the standby's upgrade is not finished"
+    )]
     Mismatch,
     #[error("the standby lacks memory or disk space")]
     Full,

@@ -66,6 +66,8 @@ pub enum Query {
     Strings(Vec<StreamKey>),
     /// SUNION, ZUNION and the like.
     Combine(Box<Combination>, CombinationReply),
+    /// PFCOUNT.
+    CountDistinct(Vec<StreamKey>),
     /// EXISTS: how many of the keys exist, with repeats counted.
     Exists(Vec<StreamKey>),
     /// TYPE.
@@ -80,6 +82,8 @@ pub enum Query {
     KeyCount(Option<DatabaseIndex>),
     /// INFO keyspace: how many keys each database has, and how many of them expire.
     KeyspaceCounts,
+    /// Like [`Self::KeyspaceCounts`], for the hashes that have fields with deadlines.
+    ExpiringHashCounts,
     CountKeysInSlot(Slot),
     KeysInSlot(KeysInSlot),
     /// DUMP: the stream or the value as bytes, or null if the key is missing.
@@ -209,5 +213,7 @@ wire_enum! {
         79 => Published(numbers),
         81 => ListEnd(key),
         82 => ListHashes { key, from, skipped },
+        83 => CountDistinct(keys),
+        84 => ExpiringHashCounts,
     }
 }

@@ -9,6 +9,8 @@ pub struct Tally {
     pub misses: u64,
     /// Keys that were removed because their deadline had passed.
     pub expired: u64,
+    /// The same for the fields of hashes.
+    pub expired_fields: u64,
     /// Deliveries of entries that had been delivered to the group before.
     pub redelivered: u64,
     /// Entries that became dead letters.

@@ -205,6 +205,33 @@ pub enum Overflow {
     Fail,
 }
 
+/// BITPOS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BitSearch {
+    pub bit: bool,
+    pub start: i64,
+    /// Without it, the string counts as padded with zeros.
+    pub stop: Option<i64>,
+    pub is_in_bits: bool,
+}
+
+/// BITOP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BitOperator {
+    And,
+    Or,
+    Xor,
+    Not,
+    /// DIFF: set in the first source, and in no other.
+    OnlyFirst,
+    /// DIFF1: set in another source, and not in the first.
+    OnlyOthers,
+    /// ANDOR: set in the first source, and in another.
+    FirstAndOther,
+    /// ONE: set in exactly one source.
+    One,
+}
+
 /// The outcomes of commands on values that no command on streams has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueOutcome {
@@ -228,6 +255,8 @@ pub enum ValueOutcome {
     Nil,
     /// An array whose items differ in type.
     Mixed(Vec<Self>),
+    /// A number with more digits than a score has.
+    Decimal(Bytes),
 }
 
 impl ValueOutcome {
@@ -239,7 +268,12 @@ impl ValueOutcome {
             Self::Map(pairs) | Self::Pairs(pairs) => pairs.len(),
             Self::Scored(members) => members.len(),
             Self::Mixed(items) => items.iter().map(Self::members).sum(),
-            Self::Popped(_) | Self::Text(_) | Self::Score(_) | Self::Integer(_) | Self::Nil => 1,
+            Self::Popped(_)
+            | Self::Text(_)
+            | Self::Decimal(_)
+            | Self::Score(_)
+            | Self::Integer(_)
+            | Self::Nil => 1,
         }
     }
 
@@ -252,7 +286,7 @@ impl ValueOutcome {
             }
             Self::Scored(members) => members.iter().map(|(name, _)| name.len()).sum(),
             Self::Popped(member) => member.as_ref().map_or(0, |(name, _)| name.len()),
-            Self::Text(text) => text.len(),
+            Self::Text(text) | Self::Decimal(text) => text.len(),
             Self::Mixed(items) => items.iter().map(Self::text_bytes).sum(),
             Self::Score(_) | Self::Integer(_) | Self::Nil => 0,
         }
@@ -274,6 +308,7 @@ wire_enum! {
         9 => Integer(value),
         10 => Nil,
         11 => Mixed(items),
+        12 => Decimal(text),
     }
     End { 0 => Front, 1 => Back }
     NameBound { 0 => Lowest, 1 => Before(name), 2 => After(name), 3 => Highest }
@@ -281,6 +316,7 @@ wire_enum! {
     SetOperator { 0 => Union, 1 => Intersection, 2 => Difference }
     Aggregate { 0 => Sum, 1 => Min, 2 => Max }
     BitAction { 0 => Get, 1 => Set(value, overflow), 2 => Increment(by, overflow) }
+    BitOperator { 0 => And, 1 => Or, 2 => Xor, 3 => Not, 4 => OnlyFirst, 5 => OnlyOthers, 6 => FirstAndOther, 7 => One }
     Overflow { 0 => Wrap, 1 => Saturate, 2 => Fail }
 }
 
@@ -291,4 +327,5 @@ wire_struct! {
     MemberScan { cursor, count, pattern }
     Combination { kind, operator, keys, weights, aggregate }
     BitField { offset, width, is_signed, action }
+    BitSearch { bit, start, stop, is_in_bits }
 }

@@ -96,8 +96,6 @@ pub struct ValueLocation {
     pub offset: u64,
     /// How many bytes it takes in the file.
     pub bytes: u64,
-    /// Whether it is a hash with fields that expire.
-    pub has_field_deadlines: bool,
 }
 
 /// Reads the members of a value that [`scan`] has found, a few at a time.
@@ -277,19 +275,15 @@ impl<R: BufRead> Scanner<R> {
 
     fn value(&mut self, format: Format) -> Result<ValueLocation, Error> {
         let offset = self.reader.offset();
-        let mut has_field_deadlines = false;
         if format.kind == Kind::String {
             // It may have 512 MiB.
             self.reader.skip_string()?;
         } else {
-            let mut visit = |member: Member<'_>| {
-                has_field_deadlines |= member.deadline.is_some();
-                Ok(())
-            };
+            let mut visit = |_: Member<'_>| Ok(());
             let mut parts = Parts::begin(&mut self.reader, format, &self.info.templates)?;
             while parts.read(&mut self.reader, &self.info.templates, &mut visit)? {}
         }
-        Ok(ValueLocation { format, offset, bytes: self.reader.offset() - offset, has_field_deadlines })
+        Ok(ValueLocation { format, offset, bytes: self.reader.offset() - offset })
     }
 
     fn stream(&mut self, encoding: Encoding) -> Result<Stream<'static, NodeLocation>, Error> {

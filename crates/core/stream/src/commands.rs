@@ -2,7 +2,7 @@
 
 pub(crate) mod damaged;
 mod erase;
-mod expire;
+pub(crate) mod expire;
 mod keys;
 mod load;
 mod merge;
@@ -239,16 +239,20 @@ impl Change<'_> {
         number
     }
 
-    /// Removes a key if its deadline has been reached.
+    /// Removes a key if its deadline has been reached, or those of all its fields.
     pub fn expire(&mut self, key: &StreamKey) {
         if !self.is_import && self.queues.keeps_expired_keys(self.version.0) {
             return;
         }
-        if self.keyspace.object(key).is_some_and(|object| !object.is_alive_at(self.stamp)) {
-            keys::remove(self, key);
-            queue::dead_letters::deliver_freed(self);
-            self.tally.expired += 1;
+        let Some(object) = self.keyspace.object(key).filter(|object| !object.is_alive_at(self.stamp)) else {
+            return;
+        };
+        match object.value().filter(|value| value.have_all_fields_expired(self.stamp)) {
+            Some(hash) => self.tally.expired_fields += hash.length() as u64,
+            None => self.tally.expired += 1,
         }
+        keys::remove(self, key);
+        queue::dead_letters::deliver_freed(self);
     }
 
     /// Whether a key is there and has not expired.
@@ -260,7 +264,8 @@ impl Change<'_> {
 
 /// Applies one command. Neither before nor after it does any of its keys have a deadline at or before the stamp.
 pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Outcome> {
-    if change.keyspace.first_expired(change.stamp).is_some() {
+    let Change { keyspace, stamp, .. } = change;
+    if keyspace.first_expired(*stamp).is_some() || keyspace.first_with_expired_field(*stamp).is_some() {
         for key in command.keys() {
             change.expire(key);
         }

@@ -177,8 +177,16 @@ impl Keyspace {
         self.deadlines.first().filter(|((deadline, _), ())| *deadline <= now).map(|((_, key), ())| key)
     }
 
+    /// The hash whose field has the earliest deadline, if that is at or before `now`.
+    #[inline]
+    pub fn first_with_expired_field(&self, now: UnixMillis) -> Option<&StreamKey> {
+        self.values.next_field_deadline().filter(|(deadline, _)| *deadline <= now).map(|(_, key)| key)
+    }
+
+    /// Of a key or of a field.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        self.deadlines.first().map(|((deadline, _), ())| *deadline)
+        let of_key = self.deadlines.first().map(|((deadline, _), ())| *deadline);
+        of_key.into_iter().chain(self.values.next_field_deadline().map(|(deadline, _)| *deadline)).min()
     }
 
     pub fn timers(&self) -> &TimerIndex<StreamKey> {

@@ -207,6 +207,9 @@ impl Machine {
                 let Some(key) = change.keyspace.first_expired(stamp).cloned() else { break };
                 change.expire(&key);
             }
+            if expired_max > 0 {
+                crate::commands::expire::fields::remove_some(change, commands.len());
+            }
             if let Some(due) = &due {
                 timers::before_commands(change, due, budget)?;
             }

@@ -29,6 +29,9 @@ pub const VALUE: usize = 56;
 pub const COLLECTION: usize = 640;
 /// A member of such a collection.
 pub const MEMBER: usize = 48;
+/// In addition, for a hash whose fields have deadlines, and for each of those fields.
+pub const FIELD_DEADLINES: usize = 384;
+pub const FIELD_DEADLINE: usize = 48;
 /// In place of [`VALUE`] and, in a list, of [`MEMBER`], from `versions::SMALLER_VALUES` on.
 pub const SMALLER_VALUE: usize = 32;
 pub const LIST_ITEM: usize = 24;

@@ -1,13 +1,16 @@
 //! One value: a string, or a collection, which is a hash, a set, a sorted set or a list.
 //!
-//! Invariants: a collection in the keyspace is not empty, and is packed if it has at most half of what that form holds. Above
-//! that, its form may differ between replicas. So no reply and no accounted size depends on the form.
+//! Invariants: a collection in the keyspace is not empty, and is packed if it has no deadlines and at most half of what that form
+//! holds. Above that, its form may differ between replicas. So no reply and no accounted size depends on the form.
 
 pub(crate) mod collection;
 pub(crate) mod combination;
+mod deadlines;
 pub(crate) mod edit;
+mod expiry;
 pub(crate) mod float;
 mod hash;
+pub(crate) mod hyperloglog;
 pub(crate) mod join;
 mod list;
 pub(crate) mod member;
@@ -255,6 +258,11 @@ impl Value {
         if members.is_empty() {
             return true;
         }
+        if self.value_type() != ValueType::Hash
+            && members.iter().any(|member| member.deadline.get().is_some())
+        {
+            return false;
+        }
         if self.value_type() != ValueType::String {
             if self.length() == 0
                 && let Some(packed) = Packed::of_records(self.value_type(), &members)
@@ -320,6 +328,6 @@ impl Contents {
 
 /// Only at half of the limits, so that a collection near them does not change its form with each command.
 fn pack_if_small(tree: &Collection) -> Option<Packed> {
-    packed::fits(2 * tree.length(), 2 * tree.text_bytes())
+    (packed::fits(2 * tree.length(), 2 * tree.text_bytes()) && tree.field_deadlines().is_none())
         .then(|| Packed::of(tree.value_type(), tree.members_from(0)))
 }

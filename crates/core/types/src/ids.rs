@@ -41,7 +41,7 @@ id! {
     LogIndex(u64)
 }
 id! {
-    /// A client connection of one node. Ids count up from 1 and are not reused while the node runs.
+    /// A client connection of one node. Ids grow, and are not reused while the node runs.
     ConnectionId(u64)
 }
 id! {

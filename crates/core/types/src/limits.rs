@@ -45,6 +45,10 @@ pub const LIGHT_TRANSACTION_COMMANDS_MAX: usize = 4096;
 /// How many expired keys a batch removes, besides those that its commands name. Each command adds one, so that removing
 /// keeps up with clients that create such keys.
 pub const EXPIRED_PER_BATCH: usize = 96;
+/// The same for the expired fields of hashes. That takes about a millisecond.
+pub const EXPIRED_FIELDS_PER_BATCH: usize = 1024;
+/// As in Redis, no field expires after this Unix millisecond.
+pub const FIELD_DEADLINE_MS_MAX: i64 = (1 << 46) - 1;
 /// How many bytes of responses a leader returns for a run of reads at once. A single read that is larger waits for
 /// capacity in `maxmemory-clients`, and is answered on a thread of its own.
 pub const LIGHT_ANSWERS_BYTES_MAX: usize = MIB;

@@ -123,3 +123,7 @@ pub const ARCHIVE_INVENTORY: u32 = 12;
 pub const LIMITS: u32 = 12;
 /// Tools can use the RPC port with named logins.
 pub const LOGINS: u32 = 12;
+/// The fields of hashes can expire.
+pub const FIELD_DEADLINES: u32 = 12;
+/// HyperLogLogs, BITOP, BITPOS, DIGEST, INCREX, MSETEX and HGETDEL.
+pub const REDIS_8_VALUES: u32 = 12;

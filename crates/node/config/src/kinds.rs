@@ -292,6 +292,17 @@ impl RedisMode {
     }
 }
 
+/// Whose connections CLIENT LIST, KILL and UNBLOCK cover.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClientListScope {
+    /// Those of this node.
+    #[default]
+    Node,
+    /// Those of all nodes and routers that have this value.
+    Cluster,
+}
+
 macro_rules! words {
     ($($type:ty),+) => {$(
         impl SettingType for $type {
@@ -315,7 +326,7 @@ macro_rules! words {
         }
     )+};
 }
-words!(AuthClients, ConsoleMode, DebugAccess, LogFormat, RedisMode, Role);
+words!(AuthClients, ClientListScope, ConsoleMode, DebugAccess, LogFormat, RedisMode, Role);
 
 #[cfg(test)]
 mod tests {

@@ -39,7 +39,7 @@ pub use self::addresses::InitialNode;
 pub use self::error::ConfigError;
 pub use self::external::AddressView;
 pub use self::goal_file::GoalFile;
-pub use self::kinds::{ConsoleMode, DebugAccess, List, LogFormat, RedisMode, Role, Secret};
+pub use self::kinds::{ClientListScope, ConsoleMode, DebugAccess, List, LogFormat, RedisMode, Role, Secret};
 pub use self::live::Live;
 pub use self::node_setting::{NodeSetting, plain};
 pub use self::output_limits::OutputLimit;

@@ -23,7 +23,7 @@ use rivermark_protocol::RedisVersion;
 use rivermark_types::limits;
 use serde::Serialize;
 
-use super::kinds::{ConsoleMode, DebugAccess, LogFormat, RedisMode, Role, Secret};
+use super::kinds::{ClientListScope, ConsoleMode, DebugAccess, LogFormat, RedisMode, Role, Secret};
 use super::live::Live;
 use super::node_setting::{NodeSetting, SettingType, Unit, settings};
 use super::redis_version::ReportedVersion;
@@ -235,6 +235,10 @@ settings! {
     /// "standalone" is for a cluster of one shard, and for clients that otherwise refuse commands with keys of different slots,
     /// such as rueidis and StackExchange.Redis. The node then refuses CLUSTER, and never redirects.
     "redis-mode" redis_mode: RedisMode = RedisMode::Cluster, flag("MODE");
+    /// Whose connections CLIENT LIST, CLIENT KILL and CLIENT UNBLOCK cover.
+    /// "cluster" covers all nodes and routers that have this value and respond, and makes their client ids unique. BullMQ needs it
+    /// to find its workers.
+    "client-list-scope" client_list_scope: ClientListScope = ClientListScope::Node, flag("SCOPE");
     /// The master names that Sentinel clients ask for, separated by spaces or commas.
     /// SENTINEL MASTERS lists them, which is where redis-py looks. The other SENTINEL commands accept any name.
     "sentinel-names" sentinel_names: List = List(vec!["mymaster".to_owned()]), flag("NAMES");

@@ -75,7 +75,7 @@ impl Node {
     ) -> Arc<Self> {
         let config = Arc::new(config);
         let cluster = Arc::new(ClusterHandle::new(raft, config.retry_ms_max));
-        let clients = Arc::new(Clients::new(config.redis_version.0, config.redis_mode));
+        let clients = Arc::new(Clients::new(&config, cluster.id()));
         let lifetime: Arc<ShutdownSignals> = Arc::default();
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
         let counted = Arc::clone(&telemetry);
@@ -87,7 +87,7 @@ impl Node {
             Arc::clone(&config),
             Arc::clone(&cluster),
             &host,
-            Arc::clone(&clients.reply_budget),
+            Arc::clone(&clients),
             count_disconnected,
         ));
         let sentinel = Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0));

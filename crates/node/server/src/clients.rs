@@ -13,6 +13,7 @@ pub(crate) mod pauses;
 pub mod pubsub;
 mod registry;
 pub(crate) mod reply_budget;
+pub(crate) mod selection;
 pub mod sentinel;
 pub mod spool_space;
 mod written;
@@ -25,7 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rivermark_protocol::commands::parsed::{ClientKill, ClientKind, OptInTracking, Topic, UnblockReason};
+use rivermark_protocol::commands::parsed::{ClientKind, OptInTracking, Topic, UnblockReason};
 use rivermark_protocol::{Protocol, RedisVersion};
 use rivermark_router::Transport;
 use rivermark_types::ConnectionId;
@@ -214,18 +215,6 @@ impl Client {
         *self.unblock.lock() = Some(reason);
         self.unblocked.notify_one();
         true
-    }
-
-    fn matches(&self, kill: &ClientKill) -> bool {
-        let is = |text: &Option<Bytes>, address: SocketAddr| {
-            text.as_ref().is_none_or(|text| text[..] == *address.to_string().as_bytes())
-        };
-        kill.id.is_none_or(|id| id == self.id)
-            && is(&kill.address, self.peer)
-            && is(&kill.local_address, self.local)
-            && kill.kind.is_none_or(|kind| kind == self.kind())
-            && kill.user.as_ref().is_none_or(|user| user == self.account().name())
-            && kill.age_s_min.is_none_or(|age| self.age().as_secs() >= age)
     }
 }
 

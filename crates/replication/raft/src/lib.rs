@@ -49,7 +49,7 @@ pub use crate::node::recovery::assessment::{RecoveryPlan, RecoveryRefusal};
 pub use crate::node::repair::comparison::Comparison;
 pub use crate::node::repair::damage::ScrubCounters;
 pub use crate::node::rpc::guest::{Caller, Guest};
-pub use crate::node::session_seed::SESSION_SEED_FREE_BITS;
+pub use crate::node::session_seed::{NODE_ID_MAX, SESSION_SEED_FREE_BITS};
 pub use crate::node::version::{ROUTERS_KNOWN_AFTER, check_upgrade_window};
 pub use crate::replica::Replica;
 pub use crate::replica::apply::EffectSink;

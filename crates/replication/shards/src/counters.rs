@@ -96,6 +96,8 @@ pub struct Counters {
     pub key_misses: InfoCounter,
     /// Keys that expired at this node's leaders.
     pub expired_keys: InfoCounter,
+    /// The same for the fields of hashes.
+    pub expired_fields: InfoCounter,
     /// Deliveries after an entry's first, by each shard while this node led it.
     pub redeliveries: Mutex<BTreeMap<ShardId, u64>>,
     /// Entries that became dead letters, by each shard while this node led it.
@@ -107,11 +109,14 @@ impl Counters {
         self.key_hits.add(tally.hits);
         self.key_misses.add(tally.misses);
         self.expired_keys.add(tally.expired);
+        self.expired_fields.add(tally.expired_fields);
     }
 
     /// Resets the counters, for CONFIG RESETSTAT.
     pub fn reset(&self) {
-        [&self.key_hits, &self.key_misses, &self.expired_keys].into_iter().for_each(InfoCounter::reset);
+        [&self.key_hits, &self.key_misses, &self.expired_keys, &self.expired_fields]
+            .into_iter()
+            .for_each(InfoCounter::reset);
         self.refused_scripts.forget_recent();
     }
 }

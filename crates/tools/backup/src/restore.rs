@@ -359,7 +359,7 @@ async fn abandon(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) ->
     } else {
         say!(
             "abandoned all unfinished restores. Their streams remain and may be incomplete: compare them with `rivermark \
-             backup --verify FILE`, and delete those that you do not want. Also delete any keys that match {{*}}merging:* or \
+             backup --verify FILE`, and delete those that you do not want. The fields of an incomplete hash do not expire. Also delete any keys that match {{*}}merging:* or \
              {{*}}restoring:*"
         );
     }

@@ -314,6 +314,11 @@ pub(crate) async fn report_defaults(job: &Job<'_>, report: &mut Report) -> anyho
             .left_behind
             .push("any policies and delayed entries: to see them, the source's user needs +xinfo".to_owned());
     }
+    if matches!(live.server.field_deadline_refusal.get(), Some(Fault::Forbidden(_))) {
+        report
+            .left_behind
+            .push("any TTLs of hash fields: to see them, the source's user needs +hpttl".to_owned());
+    }
     let Some(mut defaults) = job.with_retries(async || read::default_policies(&live.server).await).await?
     else {
         report

@@ -223,9 +223,6 @@ impl Report {
             |count| format!("the remaining backoff of {}", counted(count, "job")),
         );
         let defaults = self.missing_defaults.iter().map(|command| format!("a default policy: {command}"));
-        let fields = Some(&self.values.with_expiring_fields).filter(|keys| !keys.is_empty()).map(|keys| {
-            format!("the TTLs of fields in {}. These fields do not expire at the target", abbreviate(keys))
-        });
         let omissions = self
             .streams
             .iter()
@@ -240,8 +237,7 @@ impl Report {
                 .chain(orphans)
                 .chain(ids)
                 .chain(waits)
-                .chain(defaults)
-                .chain(fields),
+                .chain(defaults),
         );
         if let Some(example) = self.only_at_target.first() {
             let count = counted(self.only_at_target.len() as u64, "stream");

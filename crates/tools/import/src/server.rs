@@ -70,9 +70,10 @@ pub(crate) struct Server {
     pub server_info: Fields,
     /// Why it does not answer XINFO POLICY, once it has refused to.
     pub policy_refusal: std::cell::OnceCell<Fault>,
-    /// Cleared once it has refused MEMORY USAGE, and HPTTL.
+    /// The same for HPTTL.
+    pub field_deadline_refusal: std::cell::OnceCell<Fault>,
+    /// Cleared once it has refused MEMORY USAGE.
     pub has_memory_usage: Cell<bool>,
-    pub has_field_deadlines: Cell<bool>,
 }
 
 impl Server {
@@ -92,7 +93,7 @@ impl Server {
             server_info: Fields::new(),
             policy_refusal: std::cell::OnceCell::new(),
             has_memory_usage: Cell::new(true),
-            has_field_deadlines: Cell::new(true),
+            field_deadline_refusal: std::cell::OnceCell::new(),
         }
     }
 
@@ -137,6 +138,11 @@ impl Server {
     pub fn is_at_least(&self, version: u32) -> bool {
         self.server_info.get("rivermark_cluster_version").and_then(|it| it.parse::<u32>().ok())
             >= Some(version)
+    }
+
+    pub fn may_have_field_deadlines(&self) -> bool {
+        let is_too_old = self.is_rivermark() && !self.is_at_least(versions::FIELD_DEADLINES);
+        !is_too_old && self.field_deadline_refusal.get().is_none()
     }
 
     pub fn user(&self) -> &str {
@@ -279,10 +285,10 @@ impl Server {
 
     /// Sends two commands for each key, in one pipeline for each node and database, and estimates when they ran. A key that gets an
     /// error, such as a redirect, has no replies.
-    pub async fn query_each(
+    pub async fn query_each<const N: usize>(
         &self,
-        requests: Vec<(&Key, [Cmd; 2])>,
-    ) -> Result<(ApproxTime, Vec<Option<[Value; 2]>>)> {
+        requests: Vec<(&Key, [Cmd; N])>,
+    ) -> Result<(ApproxTime, Vec<Option<[Value; N]>>)> {
         let start = Instant::now();
         let mut results = vec![None; requests.len()];
         let mut by_node: BTreeMap<NodeDatabase, (Pipeline, Vec<(usize, u16)>)> = BTreeMap::new();
@@ -298,8 +304,8 @@ impl Server {
         for (node_db, (pipeline, keys)) in by_node {
             let mut replies = self.exchange(&node_db, READ_CONNECTION, &pipeline).await?.into_iter();
             for (index, slot) in keys {
-                let pair = replies.next().zip(replies.next()).map(<[Value; 2]>::from);
-                results[index] = pair.filter(|pair| first_error(pair).is_none());
+                let own = <[Value; N]>::try_from(Vec::from_iter(replies.by_ref().take(N))).ok();
+                results[index] = own.filter(|own| first_error(own).is_none());
                 if results[index].is_some() {
                     self.record_reply(slot, &node_db, None);
                 }

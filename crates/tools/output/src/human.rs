@@ -61,7 +61,7 @@ pub fn utc(ms: u64) -> String {
         .map_or_else(|| format!("{ms} ms"), |time| time.to_string())
 }
 
-/// Lists commands with their numbers of calls, the most frequent first: `PFADD (1,200), SCRIPT DEBUG (1)`.
+/// Lists commands with their numbers of calls, the most frequent first: `GEOADD (1,200), SCRIPT DEBUG (1)`.
 pub fn command_counts<'a>(counts: impl IntoIterator<Item = (&'a str, u64)>) -> String {
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, calls)| std::cmp::Reverse(*calls));

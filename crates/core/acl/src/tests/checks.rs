@@ -130,7 +130,7 @@ fn only_all_commands_on_all_keys_need_no_check() {
 #[test]
 fn rules_for_commands_that_are_not_supported_have_no_effect() {
     allow("+@all ~* -sort -script|debug -cluster|failover", &["XADD k * f v", "CLUSTER INFO"]);
-    deny("+pfadd +hotkeys +cluster|failover +sort|k", &["PING", "CLUSTER INFO"]);
+    deny("+geoadd +hotkeys +cluster|failover +sort|k", &["PING", "CLUSTER INFO"]);
     assert!(Permissions::of(&user("+@all ~* -sort")).is_unrestricted());
 }
 

@@ -128,6 +128,11 @@ wire_enum! {
         78 => Postponed,
         79 => ScriptUsesOtherShard(keys),
         80 => DatabaseFull(database, limit),
+        81 => NotAHyperLogLog,
+        82 => HyperLogLogCorrupted,
+        83 => FieldDeadlineTooLate,
+        84 => InvalidDigest,
+        85 => AppliedIncrementOverflow,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

@@ -28,6 +28,20 @@ impl Deadline {
     }
 }
 
+impl ExpireCondition {
+    /// Whether `current` may be replaced by this Unix millisecond.
+    pub fn holds(self, current: Option<UnixMillis>, at: i64) -> bool {
+        let current = current.map(|current| i64::try_from(current.get()).unwrap_or(i64::MAX));
+        match self {
+            Self::Always => true,
+            Self::IfNone => current.is_none(),
+            Self::IfSome => current.is_some(),
+            Self::IfLater => current.is_some_and(|current| at > current),
+            Self::IfEarlier => current.is_none_or(|current| at < current),
+        }
+    }
+}
+
 /// The NX, XX, GT and LT options of the EXPIRE family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpireCondition {

@@ -4,11 +4,13 @@ use std::iter::once;
 
 use bytes::Bytes;
 use rivermark_types::StreamKey;
+use rivermark_types::versions::{REDIS_8_VALUES, WHOLE_TYPES};
 
+use super::{Existing, SetExpiry};
 use crate::codec::{wire_enum, wire_struct};
 use crate::query::Direction;
 use crate::request_keys::RequestKeys;
-use crate::value::{Combination, End, Selection, ValueType};
+use crate::value::{BitOperator, Combination, End, Selection, ValueType};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MultiKeyWrite {
@@ -26,6 +28,12 @@ pub enum MultiKeyWrite {
     StoreCombination { to: StreamKey, combination: Combination },
     /// ZRANGESTORE.
     StoreRange { to: StreamKey, from: StreamKey, selection: Selection, direction: Direction },
+    /// MSETEX.
+    SetExpiringStrings { pairs: Vec<(StreamKey, Bytes)>, condition: Existing, expiry: SetExpiry },
+    /// PFMERGE.
+    MergeDistinct { to: StreamKey, from: Vec<StreamKey> },
+    /// BITOP.
+    StoreBits { operator: BitOperator, to: StreamKey, from: Vec<StreamKey> },
 }
 
 /// Takes elements from the first of the keys that exists.
@@ -42,7 +50,7 @@ pub struct Pop {
 impl MultiKeyWrite {
     pub fn keys(&self) -> RequestKeys<'_> {
         match self {
-            Self::SetStrings(pairs) | Self::SetNewStrings(pairs) => {
+            Self::SetStrings(pairs) | Self::SetNewStrings(pairs) | Self::SetExpiringStrings { pairs, .. } => {
                 RequestKeys::Nested(Box::new(pairs.iter().map(|(key, _)| key)))
             }
             Self::Pop(pop) => RequestKeys::List(pop.keys.iter()),
@@ -50,9 +58,22 @@ impl MultiKeyWrite {
                 RequestKeys::Two([from, to].into_iter())
             }
             Self::StoreRange { to, from, .. } => RequestKeys::Two([to, from].into_iter()),
+            Self::MergeDistinct { to, from } | Self::StoreBits { to, from, .. } => {
+                RequestKeys::Nested(Box::new(once(to).chain(from)))
+            }
             Self::StoreCombination { to, combination } => {
                 RequestKeys::Nested(Box::new(once(to).chain(&combination.keys)))
             }
+        }
+    }
+
+    /// The first cluster version that has it.
+    pub fn version(&self) -> u32 {
+        match self {
+            Self::SetExpiringStrings { .. } | Self::MergeDistinct { .. } | Self::StoreBits { .. } => {
+                REDIS_8_VALUES
+            }
+            _ => WHOLE_TYPES,
         }
     }
 
@@ -82,6 +103,9 @@ wire_enum! {
         4 => MoveMember { from, to, member },
         5 => StoreCombination { to, combination },
         6 => StoreRange { to, from, selection, direction },
+        7 => SetExpiringStrings { pairs, condition, expiry },
+        8 => MergeDistinct { to, from },
+        9 => StoreBits { operator, to, from },
     }
 }
 

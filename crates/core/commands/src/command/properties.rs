@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
     ACCOUNTS, BACKUPS, FIRST, HISTORY, LOGGED_MESSAGES, LONG_SCRIPTS, MACHINE_VERSION, ORDERED_OUTBOX,
-    OUTBOX, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
+    OUTBOX, QUEUES, RESHARDING, SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -114,7 +114,7 @@ impl Command {
             Self::XDelDamaged(it) => one(&it.key), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::Value(it) => one(&it.key), Named, Owner, it.write.properties().version, it.write.properties().needs_memory,
                 Planned, Whole, it.write.properties().returned > 0;
-            Self::MultiKey(it) => it.keys(), Named, spread_of(it), WHOLE_TYPES, it.needs_memory(), Planned, Whole,
+            Self::MultiKey(it) => it.keys(), Named, spread_of(it), it.version(), it.needs_memory(), Planned, Whole,
                 matches!(**it, MultiKeyWrite::Pop(_) | MultiKeyWrite::MoveItem { .. });
             // Each of its calls is checked for memory.
             Self::Script(it) => it.routing_keys(), Named, Owner, SCRIPTS, ALLOW_OOM, Planned, Whole, DATA;

@@ -1,10 +1,10 @@
 //! Commands that change a value. Each has one key.
 
 use bytes::Bytes;
-use rivermark_types::versions::{VALUES, WHOLE_TYPES};
+use rivermark_types::versions::{FIELD_DEADLINES, REDIS_8_VALUES, VALUES, WHOLE_TYPES};
 use rivermark_types::{Score, StreamKey};
 
-use super::Deadline;
+use super::{Deadline, ExpireCondition};
 use crate::codec::{wire_enum, wire_struct};
 use crate::operations;
 use crate::value::Extent::{self, All, Edited, Named, Outside, Scored, Selected, UpTo};
@@ -50,11 +50,53 @@ pub enum SetCondition {
     If(Comparison),
 }
 
-/// IFEQ and IFNE. A missing key equals nothing.
+/// IFEQ, IFNE, IFDEQ and IFDNE. A missing key equals nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Comparison {
     Equal(Bytes),
     NotEqual(Bytes),
+    /// With the reply of DIGEST, in either case.
+    DigestEqual(Bytes),
+    DigestNotEqual(Bytes),
+}
+
+impl Comparison {
+    fn version(&self) -> u32 {
+        if matches!(self, Self::Equal(_) | Self::NotEqual(_)) { VALUES } else { REDIS_8_VALUES }
+    }
+}
+
+/// Which of its keys or fields must exist for MSETEX or HSETEX to set any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Existing {
+    Any,
+    None,
+    All,
+}
+
+impl Existing {
+    pub fn holds(self, mut exists: impl Iterator<Item = bool>) -> bool {
+        match self {
+            Self::Any => true,
+            Self::None => exists.all(|exists| !exists),
+            Self::All => exists.all(|exists| exists),
+        }
+    }
+}
+
+/// INCREX.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BoundedIncrement {
+    /// Whether the numbers are decimal ones. Otherwise they are integers.
+    pub is_decimal: bool,
+    pub by: Bytes,
+    pub min: Option<Bytes>,
+    pub max: Option<Bytes>,
+    /// Whether a sum beyond a bound becomes that bound. Otherwise nothing changes then.
+    pub saturates: bool,
+    pub expiry: SetExpiry,
+    /// ENX: a key that has a deadline keeps it.
+    pub keeps_deadline: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +152,15 @@ fn frees(version: u32, extent: Extent<'_>) -> WriteProperties<'_> {
     WriteProperties { version, needs_memory: false, extent, returned: 0 }
 }
 
+/// The first deadline makes a small hash several times as large, so a full shard only changes those that exist.
+fn sets_deadlines(may_add: bool, fields: &[Bytes]) -> WriteProperties<'static> {
+    WriteProperties { needs_memory: may_add, ..frees(FIELD_DEADLINES, Named(fields.len())) }
+}
+
+fn may_add_deadline(deadline: &Deadline, condition: &ExpireCondition) -> bool {
+    *deadline != Deadline::InMs(0) && !matches!(condition, ExpireCondition::IfSome | ExpireCondition::IfLater)
+}
+
 fn pops(version: u32, count: Option<u64>) -> WriteProperties<'static> {
     let count = count.unwrap_or(1);
     frees(version, UpTo(count)).returning(count)
@@ -137,6 +188,24 @@ impl ValueWrite {
     }
 }
 
+impl HashWrite {
+    /// The fields that it reads or changes.
+    pub fn fields(&self) -> impl Iterator<Item = &Bytes> {
+        let (fields, pairs): (&[Bytes], &[(Bytes, Bytes)]) = match self {
+            Self::Set(pairs, _) | Self::SetAndExpire(_, _, pairs) => (&[], pairs),
+            Self::Increment(field, _) | Self::IncrementFloat(field, _) | Self::SetIfMissing(field, _) => {
+                (std::slice::from_ref(field), &[])
+            }
+            Self::Delete(fields)
+            | Self::Expire(_, _, fields)
+            | Self::Persist(fields)
+            | Self::Take(fields)
+            | Self::GetAndExpire(_, fields) => (fields, &[]),
+        };
+        fields.iter().chain(pairs.iter().map(|(field, _)| field))
+    }
+}
+
 impl SetString {
     fn properties(&self) -> WriteProperties<'_> {
         let properties = match &self.condition {
@@ -144,6 +213,7 @@ impl SetString {
             SetCondition::If(Comparison::Equal(old)) if self.text.len() <= old.len() => {
                 frees(VALUES, Named(1))
             }
+            SetCondition::If(comparison) => stores(comparison.version(), Named(1)),
             _ => stores(VALUES, Named(1)),
         };
         properties.returning((self.reply == SetReply::Previous).into())
@@ -153,7 +223,8 @@ impl SetString {
 wire_enum! {
     ValueWrite { 0 => String(write), 1 => Hash(write), 2 => Set(write), 3 => SortedSet(write), 4 => List(write) }
     SetCondition { 0 => Always, 1 => IfMissing, 2 => IfExists, 3 => If(comparison) }
-    Comparison { 0 => Equal(text), 1 => NotEqual(text) }
+    Comparison { 0 => Equal(text), 1 => NotEqual(text), 2 => DigestEqual(digest), 3 => DigestNotEqual(digest) }
+    Existing { 0 => Any, 1 => None, 2 => All }
     SetExpiry { 0 => Never, 1 => Keep, 2 => At(deadline) }
     SetReply { 0 => Status, 1 => Count, 2 => Previous }
 }
@@ -161,5 +232,6 @@ wire_enum! {
 wire_struct! {
     ValueCommand { key, write }
     SetString { text, condition, expiry, reply }
+    BoundedIncrement { is_decimal, by, min, max, saturates, expiry, keeps_deadline }
     ZAddOptions { nx, xx, gt, lt, ch, incr }
 }

@@ -119,6 +119,16 @@ pub enum Rejection {
     TooManyToOrder(u64),
     /// A read or a claim, in a group whose ORDERFIELD or FILTER an import has suspended.
     SelectionSuspended,
+    /// A string lacks the header of a HyperLogLog.
+    NotAHyperLogLog,
+    /// It has the header, but not the registers.
+    HyperLogLogCorrupted,
+    /// A field would expire after `FIELD_DEADLINE_MS_MAX`.
+    FieldDeadlineTooLate,
+    /// IFDEQ or IFDNE has something else than a digest.
+    InvalidDigest,
+    /// INCREX: the difference between the number and the bound is no integer.
+    AppliedIncrementOverflow,
     /// INCRBYFLOAT: the string or the increment is no number.
     NotAFloat,
     /// HINCRBYFLOAT: the field's value is no number.
@@ -230,6 +240,11 @@ impl Rejection {
             | Self::NotFollower
             | Self::ScriptCrossesShards { .. }
             | Self::ScriptUsesOtherShard(_)
+            | Self::NotAHyperLogLog
+            | Self::HyperLogLogCorrupted
+            | Self::FieldDeadlineTooLate
+            | Self::InvalidDigest
+            | Self::AppliedIncrementOverflow
             | Self::SelectionSuspended => false,
         }
     }

@@ -1,9 +1,9 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, JOINED_COLLECTIONS, LOGGED_MESSAGES, LONG_SCRIPTS,
-    ORDERED_OUTBOX, OUTBOX, POINTS, PREPARED_RESTORE, QUEUES, READ_INDEX, RESHARDING, SELECTION, STANDBY,
-    VALUES, WHOLE_REFUSALS, WHOLE_TYPES,
+    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIELD_DEADLINES, FIRST, JOINED_COLLECTIONS, LOGGED_MESSAGES,
+    LONG_SCRIPTS, ORDERED_OUTBOX, OUTBOX, POINTS, PREPARED_RESTORE, QUEUES, READ_INDEX, REDIS_8_VALUES,
+    RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
 
@@ -100,7 +100,8 @@ impl Query {
                 List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsAllowNoAck), SELECTION, Planned, UNCOUNTED, Unknown;
             Self::Value(it) => one(&it.key), Named, Owner, it.read.properties().version, Planned, COUNTED,
                 it.read.properties().reply_size;
-            Self::Combine(it, _) => List(it.keys.iter()), Named, Owner, WHOLE_TYPES, Planned, COUNTED, Unknown;
+            Self::Combine(it, reply) => List(it.keys.iter()), Named, Owner, reply.version(it), Planned, COUNTED, Unknown;
+            Self::CountDistinct(keys) => List(keys.iter()), Named, Owner, REDIS_8_VALUES, Planned, COUNTED, Unknown;
             Self::Strings(keys) => List(keys.iter()), Named, QuerySpread::Strings(keys), VALUES, Planned, COUNTED, size_of_many(keys.len());
             Self::Exists(keys) => List(keys.iter()), Named, QuerySpread::Exists(keys), FIRST, Planned, COUNTED, Fixed;
             Self::KeyVersions(keys) => List(keys.iter()), Named, QuerySpread::KeyVersions(keys), FIRST, Planned, UNCOUNTED, Unknown;
@@ -117,6 +118,7 @@ impl Query {
             Self::KeyCount(database) => Keyless, Database(*database), Everywhere(Total::Sum), FIRST, Planned, UNCOUNTED, Unknown;
             // This query waits for no move, because monitoring must keep working.
             Self::KeyspaceCounts => Keyless, Named, Everywhere(Total::Counts), FIRST, Planned, UNCOUNTED, Unknown;
+            Self::ExpiringHashCounts => Keyless, Named, Everywhere(Total::Counts), FIELD_DEADLINES, Planned, UNCOUNTED, Unknown;
             Self::CountKeysInSlot(slot) => Keyless, InSlot(*slot), OfSlot(*slot), FIRST, Planned, UNCOUNTED, Unknown;
             Self::KeysInSlot(it) => Keyless, InSlot(it.slot), OfSlot(it.slot), FIRST, Planned, UNCOUNTED, Unknown;
             Self::Receipt(id) => Keyless, Named, Shard(id.shard_pair.from), OUTBOX, Exempt, UNCOUNTED, Unknown;
@@ -154,6 +156,7 @@ impl Query {
             self,
             Self::Value(_)
                 | Self::Combine(..)
+                | Self::CountDistinct(_)
                 | Self::Strings(_)
                 | Self::Exists(_)
                 | Self::KeyVersions(_)

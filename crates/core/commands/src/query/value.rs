@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rivermark_types::StreamKey;
-use rivermark_types::versions::{VALUES, WHOLE_TYPES};
+use rivermark_types::versions::{FIELD_DEADLINES, REDIS_8_VALUES, VALUES, WHOLE_TYPES};
 
 use super::Direction;
 use super::properties::ReplySize::{self, Bounded, Fixed, Variable};
@@ -11,7 +11,10 @@ use crate::codec::{wire_enum, wire_struct};
 use crate::operations;
 use crate::value::Extent::{self, All, Named, Page, Selected, UpTo, Within};
 use crate::value::operations::define;
-use crate::value::{BitField, IndexRange, MemberScan, NameRange, ScoreRange, Selection, ValueType};
+use crate::value::{
+    BitField, BitSearch, Combination, IndexRange, MemberScan, NameRange, ScoreRange, Selection, SetOperator,
+    ValueType,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueQuery {
@@ -50,12 +53,24 @@ pub struct RandomMembers {
     pub seed: u64,
 }
 
-/// What is returned of a [`Combination`](crate::value::Combination).
+/// What is returned of a [`Combination`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CombinationReply {
     Members,
     WithScores,
     Count { limit: u64 },
+}
+
+impl CombinationReply {
+    /// The first cluster version that has it.
+    pub(crate) fn version(self, combination: &Combination) -> u32 {
+        let is_count = matches!(self, Self::Count { .. });
+        if is_count && combination.operator != SetOperator::Intersection {
+            REDIS_8_VALUES
+        } else {
+            WHOLE_TYPES
+        }
+    }
 }
 
 /// LPOS.

@@ -22,7 +22,7 @@ macro_rules! operations {
         1 => Take, take, frees(VALUES, Named(1)).returning(1),
             positional, "getdel", { row(STRING, 2, FAST_WRITE, TAKES)
                 .doc("6.2.0", CONSTANT, "Returns a string and deletes it.") };
-        2 => DeleteIf(comparison: Comparison), delete_if, frees(VALUES, Named(1)),
+        2 => DeleteIf(comparison: Comparison), delete_if, frees(comparison.version(), Named(1)),
             [strings::delete_if], "delex", { row(STRING, -2, FAST_WRITE, &["RW", "delete", "variable_flags"])
                 .doc("8.4.0", CONSTANT, "Deletes a key, optionally only if its string equals another.") };
         3 => Increment(by: i64), increment, stores(VALUES, Named(1)),
@@ -46,6 +46,12 @@ macro_rules! operations {
         9 => BitFields(fields: Vec<BitField>), set_bit_fields, stores(WHOLE_TYPES, Edited(BitField::length_for(fields))),
             [bits::fields], "bitfield", { row(BITMAP, -2, GROWS, &["RW", "access", "update", "variable_flags"])
                 .doc("3.2.0", FIELDS, "Reads, sets and increments integers within a string.") };
+        10 => AddDistinct(elements: Vec<Bytes>), add_distinct, stores(REDIS_8_VALUES, Named(elements.len())),
+            positional, "pfadd", { row(HYPERLOGLOG, -2, FAST_GROWS, INSERTS)
+                .doc("2.8.9", FIELDS, "Adds elements to a HyperLogLog.") };
+        11 => IncrementWithin(arguments: Box<BoundedIncrement>), bounded_increment::apply, stores(REDIS_8_VALUES, Named(1)),
+            [increx::parse], "increx", { row(STRING, -2, FAST_GROWS, INCREMENTS)
+                .doc("8.8.0", CONSTANT, "Adds to a number within bounds, and changes its time to live.") };
     } };
     (StringRead => $reader:ident!$given:tt) => { $reader! { $given StringRead:
         0 => Length, length, reads(WHOLE_TYPES, Fixed, Named(0)),
@@ -63,6 +69,12 @@ macro_rules! operations {
         4 => BitFields(fields: Vec<BitField>), get_bit_fields, reads(WHOLE_TYPES, Variable, Named(size_of_val(&fields[..]))),
             [bits::fields], "bitfield_ro", { row(BITMAP, -2, FAST_READ, READS)
                 .doc("6.0.0", FIELDS, "Reads integers within a string.") };
+        5 => BitPosition(search: BitSearch), find_bit, reads(REDIS_8_VALUES, Variable, All),
+            [bits::position], "bitpos", { row(BITMAP, -3, READ, READS)
+                .doc("2.8.7", BYTES, "Finds the first bit that is set, or that is clear.") };
+        6 => Digest, get_digest, reads(REDIS_8_VALUES, Variable, All),
+            positional, "digest", { row(STRING, 2, FAST_READ, READS)
+                .doc("8.4.0", BYTES, "Returns the XXH3 hash of a string.") };
     } };
     (HashWrite => $reader:ident!$given:tt) => { $reader! { $given HashWrite:
         0 => Set(pairs: Vec<(Bytes, Bytes)>, replies_ok: bool), set, stores(VALUES, Named(pairs.len())),
@@ -80,6 +92,24 @@ macro_rules! operations {
         4 => SetIfMissing(field: Bytes, value: Bytes), set_if_missing, stores(WHOLE_TYPES, Named(1)),
             positional, "hsetnx", { row(HASH, 4, FAST_GROWS, INSERTS)
                 .doc("2.0.0", LOOKUP, "Sets a field unless it exists.") };
+        5 => Expire(deadline: Deadline, condition: ExpireCondition, fields: Vec<Bytes>), expire,
+            sets_deadlines(may_add_deadline(deadline, condition), fields),
+            [field_expiry::expire], "hexpire", { row(HASH, -6, FAST_WRITE, UPDATES)
+                .doc("7.4.0", EACH, "Lets fields expire after some seconds.") };
+        6 => Persist(fields: Vec<Bytes>), persist, frees(FIELD_DEADLINES, Named(fields.len())),
+            [field_expiry::persist], "hpersist", { row(HASH, -5, FAST_WRITE, UPDATES)
+                .doc("7.4.0", EACH, "Removes the time to live of fields.") };
+        7 => Take(fields: Vec<Bytes>), take, frees(REDIS_8_VALUES, Named(fields.len())).returning(fields.len() as u64),
+            [field_expiry::take], "hgetdel", { row(HASH, -5, FAST_WRITE, TAKES)
+                .doc("8.0.0", EACH, "Returns the values of fields and deletes the fields.") };
+        8 => GetAndExpire(expiry: SetExpiry, fields: Vec<Bytes>), get_and_expire,
+            sets_deadlines(matches!(expiry, SetExpiry::At(_)), fields).returning(fields.len() as u64),
+            [field_expiry::get_and_expire], "hgetex", { row(HASH, -5, FAST_WRITE, INCREMENTS)
+                .doc("8.0.0", EACH, "Returns the values of fields and changes their time to live.") };
+        9 => SetAndExpire(condition: Existing, expiry: SetExpiry, pairs: Vec<(Bytes, Bytes)>), set_and_expire,
+            stores(FIELD_DEADLINES, Named(pairs.len())),
+            [field_expiry::set_and_expire], "hsetex", { row(HASH, -6, FAST_GROWS, UPDATES)
+                .doc("8.0.0", EACH, "Sets fields, optionally with a condition and a time to live.") };
     } };
     (HashRead => $reader:ident!$given:tt) => { $reader! { $given HashRead:
         0 => Get(field: Bytes), get, reads(VALUES, Bounded, Named(1)),
@@ -106,6 +136,9 @@ macro_rules! operations {
         7 => ValueLength(field: Bytes), value_length, reads(WHOLE_TYPES, Fixed, Named(0)),
             positional, "hstrlen", { row(HASH, 3, FAST_READ, COUNTS)
                 .doc("3.2.0", LOOKUP, "Returns the length of a field's value.") };
+        8 => TimeToLive(is_relative: bool, is_in_seconds: bool, fields: Vec<Bytes>), time_to_live, reads_each(FIELD_DEADLINES, fields),
+            [field_expiry::time_to_live], "httl", { row(HASH, -5, FAST_READ, READS).tips(NONDETERMINISTIC)
+                .doc("7.4.0", EACH, "Returns the time to live of fields in seconds.") };
     } };
     (SetWrite => $reader:ident!$given:tt) => { $reader! { $given SetWrite:
         0 => Add(members: Vec<Bytes>), add, stores(VALUES, Named(members.len())),

@@ -210,11 +210,7 @@ impl std::fmt::Debug for Credentials {
 pub enum ClientCommand {
     Id,
     Info,
-    List(ClientFilter),
-    /// CLIENT KILL with filters: replies with the number of connections closed.
-    Kill(ClientKill),
-    /// CLIENT KILL with an address: replies `+OK` or fails with [`crate::ReplyError::NoSuchClient`].
-    KillAddress(Bytes),
+    Clients(ClientsCommand),
     /// An empty name removes the current one.
     SetName(Bytes),
     GetName,
@@ -224,8 +220,6 @@ pub enum ClientCommand {
     Reply(ReplyMode),
     Pause(Pause),
     Unpause,
-    /// Replies 1 if the connection was waiting, otherwise 0.
-    Unblock(ConnectionId, UnblockReason),
     /// `None` stands for OFF.
     Tracking(Option<OptInTracking>),
     TrackingInfo,
@@ -233,6 +227,18 @@ pub enum ClientCommand {
     TrackingRedirect,
     /// CLIENT CACHING, with `None` for an argument that is neither YES nor NO.
     Caching(Option<Switch>),
+}
+
+/// CLIENT's subcommands that select connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientsCommand {
+    List(ClientFilter),
+    /// CLIENT KILL with filters: replies with the number of connections closed.
+    Kill(ClientKill),
+    /// CLIENT KILL with an address: replies `+OK` or fails with [`crate::ReplyError::NoSuchClient`].
+    KillAddress(Bytes),
+    /// Replies 1 if the connection was waiting, otherwise 0.
+    Unblock(ConnectionId, UnblockReason),
 }
 
 /// CLIENT TRACKING ON OPTIN: the only mode in which no key is tracked until the client asks for it.

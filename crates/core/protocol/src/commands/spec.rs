@@ -28,6 +28,7 @@ pub enum CommandGroup {
     /// Values of one type.
     Value(ValueType),
     Bitmap,
+    HyperLogLog,
     Scripting,
     /// Keys of any type.
     Generic,
@@ -50,6 +51,7 @@ impl CommandGroup {
             Self::Value(ValueType::SortedSet) => "sorted-set",
             Self::Value(kind) => kind.name(),
             Self::Bitmap => "bitmap",
+            Self::HyperLogLog => "hyperloglog",
             Self::Scripting => "scripting",
             Self::Generic => "generic",
             Self::Connection => "connection",
@@ -73,8 +75,12 @@ pub enum KeySpec {
     Counted { count: usize },
     /// A destination, and then the sources: all other arguments, or as many as the second one says.
     Stored { is_counted: bool },
+    /// An operator, a destination, and then the sources.
+    StoredAfterOperator,
     /// Every other argument, from the first on.
     Pairs,
+    /// The first argument of each pair, for as many pairs as the first argument says.
+    CountedPairs,
     /// Shard channels, from the first argument to `last`. Cluster clients route by them as by keys, but any node serves them.
     Channels { last: isize },
     /// The first half of the arguments after the word STREAMS.
@@ -293,7 +299,15 @@ impl CommandSpec {
             KeySpec::Counted { count } => counted(count)?,
             KeySpec::Stored { is_counted: true } => counted(2)?,
             KeySpec::Stored { is_counted: false } => 2..request.len(),
+            KeySpec::StoredAfterOperator => 2..request.len(),
             KeySpec::Pairs => 1..request.len(),
+            KeySpec::CountedPairs => {
+                let end = 2 + 2 * counted(1)?.len();
+                if end > request.len() {
+                    return Err(ReplyError::GetKeysInvalid);
+                }
+                2..end
+            }
             KeySpec::Range { first, last } => {
                 let last =
                     if last < 0 { request.len().saturating_add_signed(last) } else { last.unsigned_abs() };
@@ -310,7 +324,9 @@ impl CommandSpec {
             }
         };
         let destination = matches!(self.keys, KeySpec::Stored { .. }).then_some(1);
-        Ok(destination.into_iter().chain(keys.step_by(if self.keys == KeySpec::Pairs { 2 } else { 1 })))
+        Ok(destination.into_iter().chain(
+            keys.step_by(if matches!(self.keys, KeySpec::Pairs | KeySpec::CountedPairs) { 2 } else { 1 }),
+        ))
     }
 
     /// Finds a subcommand by its name, ignoring case.
@@ -347,7 +363,11 @@ impl CommandSpec {
 
     /// What the command does to the key at `index`, which must come from [`Self::keys_of`].
     pub fn access_to(&self, request: &Request, index: usize) -> &'static [&'static str] {
-        let destination = if let KeySpec::Range { last, .. } = self.keys { last.unsigned_abs() } else { 1 };
+        let destination = match self.keys {
+            KeySpec::Range { last, .. } => last.unsigned_abs(),
+            KeySpec::StoredAfterOperator => 2,
+            _ => 1,
+        };
         let has = |option: &[u8]| request.iter().skip(3).any(|word| word.eq_ignore_ascii_case(option));
         match (self.name, self.destination_access) {
             (_, Some(access)) if index == destination => access,
@@ -358,7 +378,7 @@ impl CommandSpec {
             }
             ("bitfield", _) => &["RW", "access", "update"],
             ("set", _) if has(b"get") => &["RW", "access", "update"],
-            ("set", _) if has(b"ifeq") || has(b"ifne") => &["RW", "update"],
+            ("set", _) if has(b"ifeq") || has(b"ifne") || has(b"ifdeq") || has(b"ifdne") => &["RW", "update"],
             ("set", _) => &["OW", "update"],
             ("delex", _) if request.len() > 2 => &["RW", "delete"],
             ("delex", _) => &["RM", "delete"],

@@ -2,7 +2,10 @@
 
 pub(super) mod bits;
 pub(super) mod combinations;
+pub(super) mod field_expiry;
 pub(super) mod hashes;
+pub(super) mod hyperloglogs;
+pub(super) mod increx;
 pub(super) mod lists;
 pub(super) mod pops;
 pub(super) mod positional;

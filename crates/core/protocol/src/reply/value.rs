@@ -45,6 +45,7 @@ pub(super) fn write(outcome: ValueOutcome, writer: &mut ReplyWriter<'_>) {
         }
         ValueOutcome::Text(text) => writer.bulk(&text),
         ValueOutcome::Integer(value) => writer.integer(value),
+        ValueOutcome::Decimal(text) => writer.double_text(&String::from_utf8_lossy(&text)),
         ValueOutcome::Nil => writer.null(),
         ValueOutcome::Score(score) => writer.double_text(&score_text(score)),
         ValueOutcome::Scored(members) if writer.protocol() == Protocol::Resp3 => {

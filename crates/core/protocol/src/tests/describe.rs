@@ -128,7 +128,24 @@ fn only_newer_commands_are_missing_from_the_fixture() {
             "xlimit|help",
             "xlimit|list",
             "xlimit|set",
-            "delex"
+            "delex",
+            "increx",
+            "digest",
+            "hexpire",
+            "hpersist",
+            "hgetdel",
+            "hgetex",
+            "hsetex",
+            "httl",
+            "msetex",
+            "hpexpire",
+            "hexpireat",
+            "hpexpireat",
+            "hpttl",
+            "hexpiretime",
+            "hpexpiretime",
+            "sunioncard",
+            "sdiffcard",
         ]
     );
 }

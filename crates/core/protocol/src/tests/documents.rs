@@ -12,9 +12,11 @@ use crate::tests::syntax::{self, Syntax, commands, typed_name};
 
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p rivermark-protocol";
 
-const CHAPTERS: [(CommandGroup, &str); 14] = [
+const CHAPTERS: [(CommandGroup, &str); 16] = [
     (CommandGroup::Stream, "Streams"),
     (CommandGroup::Value(ValueType::String), "Strings"),
+    (CommandGroup::Bitmap, "Bitmaps"),
+    (CommandGroup::HyperLogLog, "HyperLogLogs"),
     (CommandGroup::Value(ValueType::Hash), "Hashes"),
     (CommandGroup::Value(ValueType::Set), "Sets"),
     (CommandGroup::Value(ValueType::SortedSet), "Sorted sets"),
@@ -28,9 +30,6 @@ const CHAPTERS: [(CommandGroup, &str); 14] = [
     (CommandGroup::Cluster, "Cluster"),
     (CommandGroup::Sentinel, "Sentinel"),
 ];
-
-/// Longer lists of missing commands are those of whole data types, which their reason names.
-const MISSING_NAMES_MAX: usize = 40;
 
 /// Commands that get no row: the first half of the page covers their difference, or it is a detail of a reply.
 const MINOR: &str = "
@@ -118,12 +117,7 @@ fn missing_commands() -> String {
             |name: &str| name.split_once('|').is_some_and(|(container, _)| names.contains(&container));
         let alone = names.iter().filter(|name| !is_implied(name));
         let names: Vec<String> = alone.map(|name| typed_name(name)).collect();
-        let cell = if names.len() > MISSING_NAMES_MAX {
-            format!("{} commands", names.len())
-        } else {
-            names.join(", ")
-        };
-        let _ = writeln!(text, "| {cell} | {why} |");
+        let _ = writeln!(text, "| {} | {why} |", names.join(", "));
     }
     text
 }

@@ -1,8 +1,8 @@
 //! Commands for connections and transactions.
 
 use crate::commands::parsed::{
-    CallerPolicy, ClientAttribute, ClientCommand, ClientFilter, ClientKill, ClientKind, ConnectionCommand,
-    Credentials, Hello, Pause, PauseScope, ReplyMode, Switch, UnblockReason,
+    CallerPolicy, ClientAttribute, ClientCommand, ClientFilter, ClientKill, ClientKind, ClientsCommand,
+    ConnectionCommand, Credentials, Hello, Pause, PauseScope, ReplyMode, Switch, UnblockReason,
 };
 use crate::{Frame, Parsed, Protocol};
 use bytes::Bytes;
@@ -109,7 +109,10 @@ fn client_subcommands_for_this_connection() {
 fn client_subcommands_for_other_connections() {
     let connection = ConnectionId::new;
     let list = |tail: &str, kind: Option<ClientKind>, ids: Vec<ConnectionId>| {
-        client(&format!("CLIENT LIST {tail}"), ClientCommand::List(ClientFilter { kind, ids }));
+        client(
+            &format!("CLIENT LIST {tail}"),
+            ClientCommand::Clients(ClientsCommand::List(ClientFilter { kind, ids })),
+        );
     };
     list("", None, Vec::new());
     list("TYPE normal", Some(ClientKind::Normal), Vec::new());
@@ -118,7 +121,10 @@ fn client_subcommands_for_other_connections() {
     refuse("CLIENT LIST TYPE foo", "ERR Unknown client type 'foo'");
     refuse("CLIENT LIST TYPE normal ID 1", SYNTAX);
     let unblock = |tail: &str, reason| {
-        client(&format!("CLIENT UNBLOCK {tail}"), ClientCommand::Unblock(connection(7), reason));
+        client(
+            &format!("CLIENT UNBLOCK {tail}"),
+            ClientCommand::Clients(ClientsCommand::Unblock(connection(7), reason)),
+        );
     };
     unblock("7", UnblockReason::Timeout);
     unblock("7 timeout", UnblockReason::Timeout);
@@ -149,9 +155,9 @@ fn client_kill() {
         caller: CallerPolicy::Skip,
     };
     let check = |tail: &str, expected: ClientKill| {
-        client(&format!("CLIENT KILL {tail}"), ClientCommand::Kill(expected));
+        client(&format!("CLIENT KILL {tail}"), ClientCommand::Clients(ClientsCommand::Kill(expected)));
     };
-    client("CLIENT KILL 1.2.3.4:5", ClientCommand::KillAddress("1.2.3.4:5".into()));
+    client("CLIENT KILL 1.2.3.4:5", ClientCommand::Clients(ClientsCommand::KillAddress("1.2.3.4:5".into())));
     check("ID 7", ClientKill { id: Some(ConnectionId::new(7)), ..kill.clone() });
     check("ADDR a:1", ClientKill { address: Some("a:1".into()), ..kill.clone() });
     check("laddr a:1", ClientKill { local_address: Some("a:1".into()), ..kill.clone() });

@@ -34,7 +34,7 @@ fn unknown_commands() {
     refuse("FOO", "ERR unknown command 'FOO'");
     refuse("foo a b", "ERR unknown command 'foo', with args beginning with: 'a' 'b' ");
     let note = "(Rivermark is a stream broker and does not have this command)";
-    refuse("Pfadd a b", &format!("ERR unknown command 'Pfadd', with args beginning with: 'a' 'b' {note}"));
+    refuse("Geoadd a b", &format!("ERR unknown command 'Geoadd', with args beginning with: 'a' 'b' {note}"));
     refuse("SYNC", &format!("ERR unknown command 'SYNC' {note}"));
     refuse("xad", "ERR unknown command 'xad'");
     refuse("xadd2", "ERR unknown command 'xadd2'");

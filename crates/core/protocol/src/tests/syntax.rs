@@ -65,7 +65,7 @@ fn tokens(form: &str) -> Vec<String> {
 /// Values to try for a word. Keywords and signs stand for themselves.
 fn samples(word: &str) -> Vec<&str> {
     match word {
-        "numids" | "numkeys" | "parameter" => vec!["1", "2"],
+        "numids" | "numfields" | "numkeys" | "parameter" => vec!["1", "2"],
         "min-name" | "max-name" => vec!["[a"],
         "encoding" => vec!["u8"],
         "identity" => vec!["1-0"],

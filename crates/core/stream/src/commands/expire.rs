@@ -1,8 +1,9 @@
 //! EXPIRE and its variants, and PERSIST.
 
+pub(crate) mod fields;
 pub(super) mod reset_time;
 
-use rivermark_commands::command::{ExistingOnly, Expire, ExpireCondition};
+use rivermark_commands::command::{ExistingOnly, Expire};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{StreamKey, UnixMillis};
 
@@ -40,12 +41,5 @@ fn holds(command: &Expire, current: Option<UnixMillis>, at: i64) -> bool {
     if command.existing_only == ExistingOnly::Yes && current.is_none() {
         return false;
     }
-    let current = current.map(|current| i64::try_from(current.get()).unwrap_or(i64::MAX));
-    match command.condition {
-        ExpireCondition::Always => true,
-        ExpireCondition::IfNone => current.is_none(),
-        ExpireCondition::IfSome => current.is_some(),
-        ExpireCondition::IfLater => current.is_some_and(|current| at > current),
-        ExpireCondition::IfEarlier => current.is_none_or(|current| at < current),
-    }
+    command.condition.holds(current, at)
 }

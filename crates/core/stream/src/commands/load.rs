@@ -7,16 +7,18 @@ use rivermark_commands::command::Load;
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::value::ValueType;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
+use rivermark_types::versions;
 
 use super::Change;
 use super::rename::put;
 use crate::backup::{counters, empty_stream, extend, record_count, totals};
 use crate::keyspace::object::ObjectRef;
 use crate::queries::integer;
-use crate::snapshot::value_records::{ValueRestore, contents_from, record_count_of};
+use crate::snapshot::value_records::{ValueRestore, contents_from, member_of, record_count_of};
 use crate::snapshot::{records_version, split_records};
 use crate::stream::Stream;
 use crate::value::Value;
+use crate::value::member::Member;
 
 pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome> {
     let Ok(records) = split_records(&load.records).collect::<Result<Vec<_>, _>>() else {
@@ -82,19 +84,28 @@ fn load_value(
 ) -> Result<Outcome, Rejection> {
     let value = change.keyspace.value(&load.key).cloned().unwrap_or_else(|| Value::empty(kind));
     let adds_up = |value: &Value| load.totals.is_none_or(|totals| totals.entries == value.length() as u64);
+    if change.version() < records_version(&load.records) {
+        return Err(Rejection::PayloadInvalid);
+    }
     let held = record_count_of(&value);
     if held != load.position {
         // A value has no counters, so only its contents tell a repeated load from a client's write.
         let own =
             contents_from(&value, load.position as usize).take(records.len()).map(|record| record.encoded());
         let is_repeat = held > load.position && own.eq(records.iter().map(|it| &it[..])) && adds_up(&value);
-        return if is_repeat { Ok(integer(held)) } else { Err(Rejection::KeyExists) };
+        if is_repeat {
+            return Ok(integer(held));
+        }
+        return repeated_after_expiry(change, load, &value, records).ok_or(Rejection::KeyExists);
     }
-    let mut value = ValueRestore::extend(value, records).map_err(|_| Rejection::PayloadInvalid)?;
+    let Ok(mut value) = ValueRestore::extend(value.clone(), records) else {
+        return repeated_after_expiry(change, load, &value, records).ok_or(Rejection::PayloadInvalid);
+    };
     if !adds_up(&value) {
         return Err(Rejection::KeyExists);
     }
     value.set_deadline(value.deadline().or(load.deadline));
+    value.suspend_field_expiry(load.totals.is_none());
     let held = record_count_of(&value);
     if value.length() > 0 {
         change.keyspace.remove_with_dead_letters(&load.key);
@@ -105,4 +116,20 @@ fn load_value(
         }
     }
     Ok(integer(held))
+}
+
+/// Once a hash is complete, its fields begin to expire, and the positions of the others change. Returns the outcome for a piece that
+/// the hash has, apart from such fields.
+fn repeated_after_expiry(
+    change: &Change<'_>,
+    load: &Load,
+    value: &Value,
+    records: &[Bytes],
+) -> Option<Outcome> {
+    let is_complete = value.field_deadlines().is_none_or(|deadlines| !deadlines.is_suspended);
+    let is_hash = value.value_type() == ValueType::Hash && change.version() >= versions::FIELD_DEADLINES;
+    let is_smaller = load.totals.is_none_or(|totals| (value.length() as u64) < totals.entries);
+    let is_kept = |member: Member| member.view().has_expired(change.stamp) || value.has_field(member.view());
+    let is_repeat = is_hash && is_complete && is_smaller && records.iter().filter_map(member_of).all(is_kept);
+    is_repeat.then(|| integer(load.position + records.len() as u64))
 }

@@ -70,6 +70,7 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
                 change.keyspace.merged.record_load(&merge.to);
             }
             saved.set_deadline(merge.deadline);
+            saved.suspend_field_expiry(false);
             put(change, &merge.to, saved);
             MergeResult::Created
         }

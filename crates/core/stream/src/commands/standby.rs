@@ -153,7 +153,7 @@ fn stage(
         None => edits.clone(),
     };
     let object = staged.take(key).unwrap_or_else(|| clone_of(change, key));
-    let object = patch(object, &edits, change.context)?;
+    let object = patch(object, &edits, change.version(), change.context)?;
     if mode == StageMode::Direct {
         staged.bytes = staged.waiting.values().flatten().map(|edits| edits.len() as u64).sum();
         show(change, key, object);

@@ -30,10 +30,13 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
     apply_admitted(change, transaction)
 }
 
-/// Whether a watched key has changed or expired.
+/// Whether a watched key has changed or expired, or has lost a field to expiry.
 pub(crate) fn has_changed_watch(change: &Change<'_>, transaction: &Transaction) -> bool {
     transaction.watches.iter().any(|(key, version)| {
-        let has_expired = change.keyspace.object(key).is_some_and(|object| !object.is_alive_at(change.stamp));
+        let has_expired = change.keyspace.object(key).is_some_and(|object| {
+            !object.is_alive_at(change.stamp)
+                || object.value().is_some_and(|value| value.count_expired_fields(change.stamp) > 0)
+        });
         has_expired || !change.keyspace.is_unchanged(key, *version)
     })
 }
@@ -86,7 +89,7 @@ fn answer(change: &mut Change<'_>, query: &Query, returned: &mut usize) -> BlobR
     *change.tally = tally;
     let view = change.view();
     // Otherwise a few short requests could ask for any multiple of a large value.
-    if matches!(query, Query::Value(_) | Query::Strings(_) | Query::Combine(..)) {
+    if matches!(query, Query::Value(_) | Query::Strings(_) | Query::Combine(..) | Query::CountDistinct(_)) {
         if *returned >= RANGE_BYTES_MAX {
             return Ok(Outcome::Rejected(Rejection::ReplyTooLarge));
         }

@@ -1,5 +1,6 @@
 //! The commands that change a value. Each type of collection has its own in `value/`.
 
+mod bounded_increment;
 pub(super) mod lock;
 pub(super) mod multi_key;
 mod string;
@@ -14,11 +15,12 @@ use rivermark_commands::{BlobResult, Outcome, Rejection, dead_letter};
 use rivermark_types::StreamKey;
 
 use super::Change;
+use super::expire::fields;
 use crate::keyspace::flows::LengthChange;
 use crate::needs::access::Accesses;
 use crate::sizes::steps_of_bytes;
 use crate::stream::entries::Span;
-use crate::value::Value;
+use crate::value::{Value, hyperloglog};
 use crate::view::View;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &ValueCommand) -> BlobResult<Outcome> {
@@ -27,6 +29,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &ValueCommand) -> BlobResu
             Err(Rejection::HoldsDeadLetters)
         }
         ValueWrite::String(write) => string::apply(change, &command.key, write),
+        write @ ValueWrite::Hash(of_hash) => {
+            fields::remove_before(change, &command.key, of_hash);
+            change_collection(change, &command.key, write)
+        }
         write => change_collection(change, &command.key, write),
     };
     Ok(result.unwrap_or_else(Outcome::Rejected))
@@ -62,8 +68,10 @@ fn change_collection(
     let lengths = Cell::new((0, 0));
     let apply = |value: &mut Value| {
         let before = value.length();
-        let written =
-            value.change_collection(|it| it.write(write)).flatten().unwrap_or_else(|| Err(wrong_type()));
+        let written = value
+            .change_collection(|it| it.write(write, *stamp))
+            .flatten()
+            .unwrap_or_else(|| Err(wrong_type()));
         lengths.set((before, value.length()));
         let is_changed = matches!(written, Ok((_, true)));
         ((written, value.length() == 0), is_changed)
@@ -124,6 +132,7 @@ pub(super) fn steps(view: &View<'_>, ValueCommand { key, write }: &ValueCommand)
     let visited = view.value(key).unwrap_or(&missing).visited(write.properties().extent);
     match write {
         ValueWrite::String(StringWrite::BitFields(fields)) => fields.len() as u64 + steps_of_bytes(visited),
+        ValueWrite::String(StringWrite::AddDistinct(elements)) => elements.len() as u64 + hyperloglog::STEPS,
         ValueWrite::String(_) => 1 + steps_of_bytes(visited),
         _ => (FIXED_STEPS + visited) as u64,
     }

@@ -151,6 +151,9 @@ impl KeyEdits {
                 } else {
                     ValueEdit::insert(new.value_type(), position, member)
                 }));
+                if let Some(edit) = ValueEdit::deadline_of(member) {
+                    out.push(Edit::Value(edit));
+                }
             }
         }
         finish_value(None, new, out);

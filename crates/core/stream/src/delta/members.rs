@@ -97,6 +97,9 @@ fn cut(value: &Value, mean: u64) -> impl Iterator<Item = Span> {
         digest.update(&member.number.to_le_bytes());
         digest.update(&member.name);
         digest.update(&member.value);
+        if let Some(deadline) = member.deadline.get() {
+            digest.update(&deadline.get().to_le_bytes());
+        }
         digest.value()
     });
     std::iter::from_fn(move || {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_commands::codec::{Reader, WireValue};
 use rivermark_commands::command::StreamCounters;
-use rivermark_types::{EntryId, GroupName};
+use rivermark_types::{EntryId, GroupName, versions};
 
 use super::edit::{Edit, GroupEdit, PendingState, StreamEdit};
 use crate::backup::Outline;
@@ -36,6 +36,7 @@ type Patched<T = ()> = Result<T, RestoreError>;
 pub(crate) fn patch(
     mut object: Option<Object>,
     edits: &Bytes,
+    version: u32,
     context: &BlobContext<'_>,
 ) -> Patched<Option<Object>> {
     // The group whose edits are being applied. It is outside its stream, because its account balances only after the last.
@@ -59,6 +60,10 @@ pub(crate) fn patch(
             }
             Edit::Value(edit) => {
                 let Some(Object::Value(value)) = &mut object else { return Err(MISFIT) };
+                // A replica of the previous release cannot decode it.
+                ensure(
+                    version >= versions::FIELD_DEADLINES || !matches!(edit, ValueEdit::FieldDeadline { .. }),
+                )?;
                 ensure(value.edit(&edit))?;
                 if let ValueEdit::RemoveItems { .. } = edit {
                     context.blobs.note_progress();

@@ -50,6 +50,9 @@ pub(super) fn state_fingerprint(key: &StreamKey, object: ObjectRef<'_>) -> u64 {
             hash(Edit::Deadline(value.deadline()));
             for member in value.members_from(0) {
                 hash(Edit::Value(ValueEdit::append(member)));
+                if let Some(edit) = ValueEdit::deadline_of(member) {
+                    hash(Edit::Value(edit));
+                }
             }
             value.dead_letter_edits_since(None, &mut |edit| hash(Edit::Value(edit)));
         }

@@ -23,6 +23,8 @@ pub struct MemberView {
     pub field: Option<Bytes>,
     pub value: Bytes,
     pub score: Option<f64>,
+    /// Of a field. It may have passed.
+    pub deadline: Option<UnixMillis>,
 }
 
 impl KeyView<'_> {
@@ -71,7 +73,8 @@ impl KeyView<'_> {
 
     /// 0 for a key of another type.
     fn count(self, read: &ValueRead) -> u64 {
-        let outcome = self.object.value().and_then(|value| value.collection()?.read(read));
+        let outcome =
+            self.object.value().and_then(|value| value.collection()?.read(read, UnixMillis::default()));
         match outcome {
             Some(Ok(Outcome::Integer(count))) => count.unsigned_abs(),
             _ => 0,
@@ -85,14 +88,20 @@ impl KeyView<'_> {
                 let name = member.name.to_bytes();
                 match value.value_type() {
                     ValueType::String | ValueType::Set | ValueType::List => {
-                        MemberView { field: None, value: name, score: None }
+                        MemberView { field: None, value: name, score: None, deadline: None }
                     }
-                    ValueType::Hash => {
-                        MemberView { field: Some(name), value: member.value.to_bytes(), score: None }
-                    }
-                    ValueType::SortedSet => {
-                        MemberView { field: None, value: name, score: Some(f64::from_bits(member.number)) }
-                    }
+                    ValueType::Hash => MemberView {
+                        field: Some(name),
+                        value: member.value.to_bytes(),
+                        score: None,
+                        deadline: member.deadline.get(),
+                    },
+                    ValueType::SortedSet => MemberView {
+                        field: None,
+                        value: name,
+                        score: Some(f64::from_bits(member.number)),
+                        deadline: None,
+                    },
                 }
             })
         })

@@ -94,6 +94,7 @@ impl<'a> ObjectRef<'a> {
 
     pub fn is_alive_at(self, now: UnixMillis) -> bool {
         self.deadline().is_none_or(|deadline| deadline > now)
+            && !self.value().is_some_and(|value| value.have_all_fields_expired(now))
     }
 
     pub fn memory_bytes(self) -> usize {
@@ -119,7 +120,11 @@ impl<'a> ObjectRef<'a> {
     pub fn copied(self, version: u32) -> Object {
         match self {
             Self::Stream(stream) => stream.copied(version).into(),
-            Self::Value(value) => value.without_dead_letters().into(),
+            Self::Value(value) => {
+                let mut copy = value.without_dead_letters();
+                copy.suspend_field_expiry(false);
+                copy.into()
+            }
         }
     }
 }

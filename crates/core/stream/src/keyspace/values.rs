@@ -4,7 +4,7 @@ use std::cmp::{Ordering, Reverse};
 
 use rivermark_commands::value::ValueType;
 use rivermark_types::limits::DATABASES;
-use rivermark_types::{DatabaseIndex, Slot, StreamKey, versions};
+use rivermark_types::{DatabaseIndex, Slot, StreamKey, UnixMillis, versions};
 
 use super::flows::LONG_LIST_ITEMS;
 use super::value_key::ValueKey;
@@ -60,6 +60,10 @@ pub(crate) struct Values {
     with_dead_letters: ChunkMap<StreamKey, ()>,
     /// See [`Value::has_stale_names`].
     with_stale_names: ChunkMap<StreamKey, ()>,
+    /// The hashes whose fields expire, by the next deadline of each.
+    field_deadlines: ChunkMap<(UnixMillis, StreamKey), ()>,
+    /// How many of those each database has.
+    expiring_hashes: [u64; DATABASES as usize],
     /// The long lists, roughly in the order of their lengths. See [`Share::length_class`].
     long_lists: ChunkMap<(Reverse<u32>, StreamKey), ()>,
     /// The keys that may reveal the queues of a library, so that the tools need no scan to find those.
@@ -134,6 +138,20 @@ impl Values {
         self.with_dead_letters.contains_key(key)
     }
 
+    /// The hashes whose fields expire, in the order of their next deadlines.
+    pub fn field_deadlines(&self) -> impl Iterator<Item = &(UnixMillis, StreamKey)> {
+        self.field_deadlines.iter().map(|(next, ())| next)
+    }
+
+    #[inline]
+    pub fn next_field_deadline(&self) -> Option<&(UnixMillis, StreamKey)> {
+        self.field_deadlines.first().map(|(next, ())| next)
+    }
+
+    pub fn expiring_hashes_in(&self, database: DatabaseIndex) -> u64 {
+        self.expiring_hashes[usize::from(database.get())]
+    }
+
     pub fn need_sweeping(&self) -> bool {
         !self.with_stale_names.is_empty()
     }
@@ -173,6 +191,10 @@ impl Values {
             before.length_class = None;
             after.length_class = None;
         }
+        if before.next_field_deadline == after.next_field_deadline {
+            before.next_field_deadline = None;
+            after.next_field_deadline = None;
+        }
         self.discount(key, before);
         self.count(key, after);
         Some(result)
@@ -206,6 +228,8 @@ impl Values {
             && counted.sums == self.sums
             && counted.by_database == self.by_database
             && counted.with_dead_letters.iter().eq(self.with_dead_letters.iter())
+            && counted.field_deadlines().eq(self.field_deadlines())
+            && counted.expiring_hashes == self.expiring_hashes
             && counted.long_lists.iter().eq(self.long_lists.iter())
             && counted.declaring.iter().eq(self.declaring.iter())
             && counted.with_stale_names.iter().eq(self.with_stale_names.iter())
@@ -237,6 +261,10 @@ impl Values {
         if let Some(class) = share.length_class {
             self.long_lists.insert((Reverse(class), key.detached()), ());
         }
+        if let Some(deadline) = share.next_field_deadline {
+            self.field_deadlines.insert((deadline, key.detached()), ());
+            self.expiring_hashes[usize::from(key.database().get())] += 1;
+        }
     }
 
     fn discount(&mut self, key: &StreamKey, share: Share) {
@@ -251,6 +279,10 @@ impl Values {
         if let Some(class) = share.length_class {
             self.long_lists.remove(&(Reverse(class), key.clone()));
         }
+        if let Some(deadline) = share.next_field_deadline {
+            self.field_deadlines.remove(&(deadline, key.clone()));
+            self.expiring_hashes[usize::from(key.database().get())] -= 1;
+        }
     }
 }
 
@@ -263,6 +295,7 @@ struct Share {
     has_stale_names: bool,
     /// For a long list, how often it has doubled since it became one.
     length_class: Option<u32>,
+    next_field_deadline: Option<UnixMillis>,
 }
 
 impl Share {
@@ -280,6 +313,7 @@ impl Share {
             },
             has_dead_letters: value.dead_letter_count() > 0,
             has_stale_names: value.has_stale_names(),
+            next_field_deadline: value.next_field_deadline(),
         }
     }
 }

@@ -85,6 +85,8 @@ table! {
         Query::Strings(keys) => Ok(value::strings(view, keys)), value::estimate_strings(view, keys), ();
         Query::Combine(it, reply) =>
             Ok(value::answer_combination(view, it, *reply).unwrap_or_else(Outcome::Rejected)), value::estimate_combination(view, it), ();
+        Query::CountDistinct(keys) =>
+            Ok(value::count_distinct(view, keys).unwrap_or_else(Outcome::Rejected)), value::estimate_strings(view, keys), ();
         Query::Exists(keys) => Ok(keys::exists(view, keys)), 0, ();
         Query::KeyType(key) => Ok(keys::key_type(view, key)), 0, ();
         Query::TimeToLive(it) => Ok(keys::time_to_live(view, it)), 0, ();
@@ -94,6 +96,7 @@ table! {
             Ok(keys::keys_in_slot(view, it)), size::of_keys(view, KeyPosition::of_slot(it.slot), it.count), ();
         Query::KeyCount(database) => Ok(keys::key_count(view, *database)), 0, ();
         Query::KeyspaceCounts => Ok(keys::keyspace_counts(view)), 0, ();
+        Query::ExpiringHashCounts => Ok(keys::expiring_hash_counts(view)), 0, ();
         Query::CountKeysInSlot(slot) => Ok(keys::count_in_slot(view, *slot)), 0, ();
         Query::KeyProperty(it) => Ok(keys::property(view, it)), 0, ();
         Query::KeyVersions(keys) => Ok(keys::versions(view, keys)), keys.len() * sizes::KEY, ();

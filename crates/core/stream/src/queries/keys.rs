@@ -85,6 +85,14 @@ pub(super) fn keyspace_counts(view: &View<'_>) -> Outcome {
     Outcome::KeyspaceCounts(counts.collect())
 }
 
+pub(super) fn expiring_hash_counts(view: &View<'_>) -> Outcome {
+    let counts = databases().map(|database| {
+        let keys = view.keyspace.values().expiring_hashes_in(database);
+        DatabaseCount { database: database.get(), keys, expiring: keys }
+    });
+    Outcome::KeyspaceCounts(counts.filter(|count| count.keys > 0).collect())
+}
+
 /// CLUSTER COUNTKEYSINSLOT.
 pub(super) fn count_in_slot(view: &View<'_>, slot: Slot) -> Outcome {
     let mut count = 0;

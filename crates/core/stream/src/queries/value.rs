@@ -9,13 +9,14 @@ use rivermark_commands::query::{
 use rivermark_commands::value::{Combination, Extent, IndexRange, Selection, ValueOutcome, ValueType};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::StreamKey;
+use rivermark_types::limits::RANDOM_MEMBERS_MAX;
 
 use crate::queries::integer;
 use crate::sizes;
 use crate::value::collection::Collection;
 use crate::value::combination::combine;
 use crate::value::reply::ReplyBudget;
-use crate::value::{Value, substring};
+use crate::value::{Value, hyperloglog, substring};
 use crate::view::View;
 
 /// Matching a member against so many bytes of a pattern costs about as much as returning it.
@@ -30,9 +31,9 @@ pub(crate) fn answer(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -> 
     let value = object.and_then(|object| object.value()).unwrap_or(&missing);
     match read {
         ValueRead::String => Ok(value.shared_string().map_or(Outcome::Nil, Outcome::Bytes)),
-        ValueRead::Substring(read) => Ok(substring::read(&value.shared_string().unwrap_or_default(), read)),
-        ValueRead::Length(_) => Ok(integer(value.length() as u64)),
-        _ => value.collection().and_then(|it| it.read(read)).expect("the type was checked"),
+        ValueRead::Substring(read) => Ok(substring::read(value.shared_string(), read)),
+        ValueRead::Length(_) => Ok(integer((value.length() - value.count_expired_fields(view.now)) as u64)),
+        _ => value.collection().and_then(|it| it.read(read, view.now)).expect("the type was checked"),
     }
 }
 
@@ -43,6 +44,17 @@ pub(super) fn strings(view: &View<'_>, keys: &[StreamKey]) -> Outcome {
     let items: Result<_, _> =
         texts.map(|text| text.map(|text| budget.take_bytes(text)).transpose()).collect();
     items.map_or_else(Outcome::Rejected, |items| ValueOutcome::Array(items).into())
+}
+
+/// PFCOUNT. Unlike in Redis, it stores no count, so it is a read.
+pub(super) fn count_distinct(view: &View<'_>, keys: &[StreamKey]) -> Result<Outcome, Rejection> {
+    let mut texts = Vec::new();
+    for (key, object) in keys.iter().filter_map(|key| Some((key, view.object(key)?))) {
+        texts.push(
+            object.value().and_then(Value::as_string).ok_or_else(|| Rejection::WrongType(key.detached()))?,
+        );
+    }
+    hyperloglog::count(&texts).map(integer)
 }
 
 pub(crate) fn combined(
@@ -63,7 +75,7 @@ pub(super) fn answer_combination(
 ) -> Result<Outcome, Rejection> {
     let read = match reply {
         CombinationReply::Count { limit } => {
-            return Ok(integer(combined(view, combination, limit as usize)?.length() as u64));
+            return Ok(integer(limit.min(combined(view, combination, limit as usize)?.length() as u64)));
         }
         _ if combination.kind == ValueType::Set => ValueRead::Set(SetRead::Members),
         _ => ValueRead::SortedSet(SortedSetRead::Range(
@@ -72,7 +84,7 @@ pub(super) fn answer_combination(
             reply == CombinationReply::WithScores,
         )),
     };
-    combined(view, combination, usize::MAX)?.read(&read).expect("the read is for this type")
+    combined(view, combination, usize::MAX)?.read(&read, view.now).expect("the read is for this type")
 }
 
 pub(super) fn estimate_combination(view: &View<'_>, combination: &Combination) -> usize {
@@ -82,7 +94,14 @@ pub(super) fn estimate_combination(view: &View<'_>, combination: &Combination) -
 pub(super) fn estimate(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -> usize {
     let Some(value) = view.value(key) else { return 0 };
     let extent = read.properties().extent;
+    let expired = value.count_expired_fields(view.now);
     match read {
+        // It begins with a copy that lacks those fields.
+        ValueRead::Random(RandomMembers { count, .. }) if expired > 0 => {
+            let visited =
+                expired.saturating_add(count.map_or(1, i64::unsigned_abs).min(RANDOM_MEMBERS_MAX) as usize);
+            return visited.saturating_mul(sizes::MEMBER + value.memory_bytes() / value.length());
+        }
         ValueRead::Substring(_) => return value.visited(extent),
         // With repeats, even a small value gives a large reply.
         ValueRead::Random(RandomMembers { count: Some(count @ ..0), .. }) => {

@@ -44,8 +44,9 @@ pub(crate) fn dump(
         object.value().map_or_else(|| object.to_object(), |value| value.without_dead_letters().into());
     bare.set_version(1);
     bare.set_deadline(None);
-    if let Object::Stream(stream) = &mut bare {
-        stream.identity = None;
+    match &mut bare {
+        Object::Stream(stream) => stream.identity = None,
+        Object::Value(value) => value.suspend_field_expiry(false),
     }
     let records: Box<dyn Iterator<Item = _>> = match &bare {
         Object::Stream(stream) => Box::new(whole_records(&key, stream, blobs)),
@@ -101,7 +102,11 @@ pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Objec
         reader.finish()?;
         at += end;
     }
-    let object = restore.close()?.map(|(_, object)| object);
+    let mut object = restore.close()?.map(|(_, object)| object);
+    // No DUMP is suspended, but a client can write any payload.
+    if let Some(Object::Value(value)) = &mut object {
+        value.suspend_field_expiry(false);
+    }
     object
         .filter(|it| it.view().value().is_none_or(|value| value.length() > 0))
         .ok_or(RestoreError::Incomplete)
@@ -119,6 +124,7 @@ pub fn is_dump_of_value(payload: &Bytes) -> bool {
 /// [`dump_version`] for records with their lengths, as a backup has them.
 pub fn records_version(records: &Bytes) -> u32 {
     match split_records(records).map_while(Result::ok).filter_map(|record| record.first().copied()).max() {
+        Some(tag::EXPIRING_FIELD..) => versions::FIELD_DEADLINES,
         Some(tag::TIME_EPOCH..) => versions::TIME_RESET,
         Some(tag::GROUP_WITH_ACCOUNT..) => versions::ACCOUNTS,
         Some(tag::GROUP_EXTENDED..) => versions::QUEUES,

@@ -265,7 +265,10 @@ impl Record<'_> {
                 (value.value_type(), (value.version, value.deadline())).encode(out);
             }
             Self::Member(member) => {
-                out.push(tag::MEMBER);
+                match member.deadline.get() {
+                    Some(deadline) => put(out, tag::EXPIRING_FIELD, &deadline),
+                    None => out.push(tag::MEMBER),
+                }
                 member.encode(out);
             }
             Self::Outcome(outcome) => put(out, tag::OUTCOME, *outcome),

@@ -28,9 +28,6 @@ pub(super) fn read(payload: &ValuePayload<'_>, decompressed_max: usize) -> Resul
     let mut count = 0;
     let mut bytes = 0;
     payload.read(decompressed_max, &mut |foreign| {
-        if foreign.deadline.is_some() {
-            return Err(Error::OtherType("a hash whose fields expire"));
-        }
         count += 1;
         let number = match kind {
             ValueType::Hash | ValueType::Set => count,
@@ -38,7 +35,12 @@ pub(super) fn read(payload: &ValuePayload<'_>, decompressed_max: usize) -> Resul
             ValueType::SortedSet => (foreign.score + 0.0).to_bits(),
             ValueType::String | ValueType::List => 0,
         };
-        let member = Member { number, name: foreign.name.into(), value: foreign.value.into() };
+        let member = Member {
+            number,
+            name: foreign.name.into(),
+            value: foreign.value.into(),
+            deadline: foreign.deadline.into(),
+        };
         bytes += member.view().encoded_bytes();
         if bytes > RESTORE_PAYLOAD_BYTES_MAX {
             return Err(Error::TooLarge);

@@ -20,7 +20,9 @@ pub(crate) fn value_records<'a>(
     key: Cow<'a, StreamKey>,
     value: &'a Value,
 ) -> impl Iterator<Item = Record<'a>> {
-    std::iter::once(Record::Value(key, value)).chain(contents_from(value, 0))
+    let is_suspended = value.field_deadlines().is_some_and(|deadlines| deadlines.is_suspended);
+    let suspension = is_suspended.then(|| Record::of(tag::FIELD_EXPIRY_SUSPENDED, &true));
+    std::iter::once(Record::Value(key, value)).chain(contents_from(value, 0)).chain(suspension)
 }
 
 /// The records behind the value's own, from a position on.
@@ -33,6 +35,21 @@ pub(crate) fn contents_from(value: &Value, position: usize) -> impl Iterator<Ite
 /// How many [`contents_from`] has in all.
 pub(crate) fn record_count_of(value: &Value) -> u64 {
     (value.length() + value.dead_letter_count()) as u64
+}
+
+/// `None` unless the record is a member.
+pub(crate) fn member_of(record: &Bytes) -> Option<Member> {
+    let mut reader = Reader::new(record);
+    match reader.byte().ok()? {
+        tag::MEMBER => Member::decode(&mut reader).ok(),
+        tag::EXPIRING_FIELD => expiring_field(&mut reader).ok(),
+        _ => None,
+    }
+}
+
+fn expiring_field(reader: &mut Reader<'_>) -> Result<Member, DecodeError> {
+    let deadline = Some(UnixMillis::decode(reader)?).into();
+    Ok(Member { deadline, ..Member::decode(reader)? })
 }
 
 /// The value whose records are currently being read.
@@ -78,6 +95,11 @@ impl ValueRestore {
     pub fn take(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         match kind {
             tag::MEMBER => self.members.push(Member::decode(reader)?),
+            tag::EXPIRING_FIELD => self.members.push(expiring_field(reader)?),
+            tag::FIELD_EXPIRY_SUSPENDED => {
+                self.add_members()?;
+                self.value.suspend_field_expiry(bool::decode(reader)?);
+            }
             tag::WAITING_DEAD_LETTER => self.value.keep_dead_letter(&Fields::decode(reader)?),
             tag => return Err(DecodeError::UnknownTag { kind: "Record", tag }.into()),
         }

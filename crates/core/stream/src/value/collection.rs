@@ -4,7 +4,9 @@ use rivermark_commands::command::ValueWrite;
 use rivermark_commands::query::{RandomMembers, ValueRead};
 use rivermark_commands::value::{ValueOutcome, ValueType};
 use rivermark_commands::{Outcome, Rejection};
+use rivermark_types::UnixMillis;
 
+use super::deadlines::Deadlines;
 use super::list::List;
 use super::member::{Item, Member, MemberRef};
 use super::packed::Packed;
@@ -57,6 +59,11 @@ impl Collection {
         }
     }
 
+    #[inline]
+    pub fn field_deadlines(&self) -> Option<&Deadlines> {
+        if let Self::Hash(table) = self { table.deadlines() } else { None }
+    }
+
     /// The size of all names and values.
     pub fn text_bytes(&self) -> usize {
         match self {
@@ -100,9 +107,9 @@ impl Collection {
     }
 
     /// `None` if the write is for another type.
-    pub fn write(&mut self, write: &ValueWrite) -> Option<Written> {
+    pub fn write(&mut self, write: &ValueWrite, now: UnixMillis) -> Option<Written> {
         match (self, write) {
-            (Self::Hash(table), ValueWrite::Hash(write)) => Some(hash::write(table, write)),
+            (Self::Hash(table), ValueWrite::Hash(write)) => Some(hash::write(table, write, now)),
             (Self::Set(table), ValueWrite::Set(write)) => Some(set::write(table, write)),
             (Self::SortedSet(set), ValueWrite::SortedSet(write)) => Some(set.write(write)),
             (Self::List(list), ValueWrite::List(write)) => Some(list.write(write)),
@@ -111,12 +118,17 @@ impl Collection {
     }
 
     /// `None` if the read is for another type.
-    pub fn read(&self, read: &ValueRead) -> Option<Result<Outcome, Rejection>> {
+    pub fn read(&self, read: &ValueRead, now: UnixMillis) -> Option<Result<Outcome, Rejection>> {
         match (self, read) {
-            (Self::Hash(table), ValueRead::Hash(read)) => Some(hash::read(table, read)),
+            (Self::Hash(table), ValueRead::Hash(read)) => Some(hash::reads::read(table, read, now)),
             (Self::Set(table), ValueRead::Set(read)) => Some(set::read(table, read)),
             (Self::SortedSet(set), ValueRead::SortedSet(read)) => Some(set.read(read)),
             (Self::List(list), ValueRead::List(read)) => Some(list.read(read)),
+            (Self::Hash(table), ValueRead::Random(random)) if table.deadlines().is_some() => {
+                let mut alive = table.clone();
+                alive.remove_expired(now, usize::MAX);
+                Self::Hash(alive).random(random)
+            }
             (_, ValueRead::Random(random)) => self.random(random),
             _ => None,
         }

@@ -7,13 +7,15 @@ use bytes::Bytes;
 use rivermark_commands::Fields;
 use rivermark_commands::codec::wire_enum;
 use rivermark_commands::value::ValueType;
-use rivermark_types::Score;
 use rivermark_types::limits::STRING_BYTES_MAX;
+use rivermark_types::{Score, UnixMillis};
 
 use super::collection::Collection;
+use super::deadlines::Deadlines;
 use super::list::List;
-use super::member::{Item, Member, MemberRef, NUMBERS_MAX, Text, text};
+use super::member::{FieldDeadline, Item, Member, MemberRef, NUMBERS_MAX, Text, text};
 use super::sorted_set::SortedSet;
+use super::table::Table;
 use super::{Contents, Value};
 use crate::chunk_map::ChunkMap;
 
@@ -54,6 +56,11 @@ pub(crate) enum ValueEdit {
     },
     ClearDeadLetters,
     AddDeadLetter(Fields),
+    /// For the field of a hash with this number. It needs `versions::FIELD_DEADLINES`. Setting a field clears its deadline.
+    FieldDeadline {
+        number: u64,
+        deadline: Option<UnixMillis>,
+    },
 }
 
 wire_enum! {
@@ -66,6 +73,7 @@ wire_enum! {
         5 => Overwrite { offset, bytes },
         6 => ClearDeadLetters,
         7 => AddDeadLetter(letter),
+        8 => FieldDeadline { number, deadline },
     }
 }
 
@@ -74,6 +82,14 @@ type Emit<'a> = &'a mut dyn FnMut(ValueEdit);
 impl ValueEdit {
     pub fn append(member: MemberRef<'_>) -> Self {
         Self::Append { number: member.number, name: member.name.to_bytes(), value: member.value.to_bytes() }
+    }
+
+    /// What must follow the edit that adds a member.
+    pub fn deadline_of(member: MemberRef<'_>) -> Option<Self> {
+        member
+            .deadline
+            .get()
+            .map(|deadline| Self::FieldDeadline { number: member.number, deadline: Some(deadline) })
     }
 
     /// Adds a member that the collection lacks.
@@ -136,7 +152,7 @@ impl Value {
     pub fn edit(&mut self, edit: &ValueEdit) -> bool {
         match edit {
             ValueEdit::Append { number, name, value } => {
-                self.extend(vec![Member { number: *number, name: text(name), value: text(value) }])
+                self.extend(vec![Member::new(*number, text(name), text(value))])
             }
             ValueEdit::Overwrite { offset, bytes } => {
                 let end = (*offset as usize).saturating_add(bytes.len());
@@ -167,16 +183,18 @@ fn edit_collection(collection: &mut Collection, edit: &ValueEdit) -> bool {
         (Collection::Hash(table) | Collection::Set(table), ValueEdit::Set { number, name, value })
             if *number < NUMBERS_MAX && (is_hash || value.is_empty()) =>
         {
-            let member =
-                MemberRef { number: *number, name: Item::Borrowed(name), value: Item::Borrowed(value) };
+            let member = MemberRef::new(*number, Item::Borrowed(name), Item::Borrowed(value));
             table.set_numbered(*number, Some(member));
         }
         (Collection::Hash(table) | Collection::Set(table), ValueEdit::Remove { number, .. }) => {
             table.set_numbered(*number, None);
         }
+        (Collection::Hash(table), ValueEdit::FieldDeadline { number, deadline }) => {
+            return table.set_deadline(*number, FieldDeadline::from(*deadline).get());
+        }
         (Collection::SortedSet(set), ValueEdit::Set { number, name, .. }) => {
             set.remove(name);
-            return set.push(&Member { number: *number, name: text(name), value: Text::default() });
+            return set.push(&Member::new(*number, text(name), Text::default()));
         }
         (Collection::SortedSet(set), ValueEdit::Remove { number, name }) => {
             if set.score(name).map(bits_of) == Some(*number) {
@@ -233,13 +251,7 @@ fn collection_edits(old: &Collection, new: &Collection, emit: Emit<'_>) -> bool 
     let bytes = |text: &Text| Item::Shared(text).to_bytes();
     match (old, new) {
         (Collection::Hash(old), Collection::Hash(new)) | (Collection::Set(old), Collection::Set(new)) => {
-            let Some((old, new)) = old.by_number().zip(new.by_number()) else { return false };
-            for (&number, _, new) in new.changes_since(old).filter(|(_, old, new)| old != new) {
-                emit(match new {
-                    Some((name, value)) => ValueEdit::Set { number, name: bytes(name), value: bytes(value) },
-                    None => ValueEdit::Remove { number, name: Bytes::new() },
-                });
-            }
+            return table_edits(old, new, emit);
         }
         (Collection::SortedSet(SortedSet::Tree(old)), Collection::SortedSet(SortedSet::Tree(new))) => {
             for ((score, name), _, new) in
@@ -261,6 +273,33 @@ fn collection_edits(old: &Collection, new: &Collection, emit: Emit<'_>) -> bool 
             }
         }
         _ => return false,
+    }
+    true
+}
+
+fn table_edits(old: &Table, new: &Table, emit: Emit<'_>) -> bool {
+    let Some((old_members, members)) = old.by_number().zip(new.by_number()) else { return false };
+    let none = ChunkMap::default();
+    let [old_deadlines, deadlines] =
+        [old, new].map(|table| table.deadlines().map_or(&none, Deadlines::by_number));
+    for (&number, _, new) in members.changes_since(old_members).filter(|(_, old, new)| old != new) {
+        let Some((name, value)) = new else {
+            emit(ValueEdit::Remove { number, name: Bytes::new() });
+            continue;
+        };
+        emit(ValueEdit::Set {
+            number,
+            name: Item::Shared(name).to_bytes(),
+            value: Item::Shared(value).to_bytes(),
+        });
+        if let Some(&deadline) = deadlines.get(&number) {
+            emit(ValueEdit::FieldDeadline { number, deadline: Some(deadline) });
+        }
+    }
+    for (&number, _, new) in deadlines.changes_since(old_deadlines).filter(|(_, old, new)| old != new) {
+        if members.get(&number).is_some_and(|member| old_members.get(&number) == Some(member)) {
+            emit(ValueEdit::FieldDeadline { number, deadline: new.copied() });
+        }
     }
     true
 }

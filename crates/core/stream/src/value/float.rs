@@ -2,6 +2,7 @@
 //! software, so that all replicas store the same digits.
 
 use rivermark_commands::Rejection;
+use rivermark_commands::command::BoundedIncrement;
 use rustc_apfloat::Float;
 use rustc_apfloat::ieee::X87DoubleExtended as LongDouble;
 
@@ -20,6 +21,29 @@ pub(crate) fn sum(current: Option<&[u8]>, by: &[u8], not_a_number: Rejection) ->
     let current = current.map_or(Some(LongDouble::ZERO), parse).ok_or(not_a_number)?;
     let sum = (current + by).value;
     if sum.is_finite() { Ok(format(sum).as_bytes().into()) } else { Err(Rejection::SumNotFinite) }
+}
+
+/// For INCREX: whether the number is to be stored, and the number with what was added to it.
+pub(crate) fn sum_within(
+    current: Option<&[u8]>,
+    arguments: &BoundedIncrement,
+) -> Result<(bool, [String; 2]), Rejection> {
+    let parse_or =
+        |text: Option<&[u8]>, default| text.map_or(Some(default), parse).ok_or(Rejection::NotAFloat);
+    let largest = LongDouble::largest();
+    // An infinite bound is no bound, and the parser has refused one on the wrong side.
+    let bound = |text, default| parse_or(text, default).map(|it| if it.is_finite() { it } else { default });
+    let current = parse_or(current, LongDouble::ZERO)?;
+    let sum = (current + parse_or(Some(&arguments.by), LongDouble::ZERO)?).value;
+    let nearest =
+        sum.max(bound(arguments.min.as_deref(), -largest)?).min(bound(arguments.max.as_deref(), largest)?);
+    let is_stored = nearest == sum || arguments.saturates;
+    let number = if is_stored { nearest } else { current };
+    let added = (number - current).value;
+    if !added.is_finite() {
+        return Err(Rejection::SumNotFinite);
+    }
+    Ok((is_stored, [format(number), format(added)]))
 }
 
 fn parse(text: &[u8]) -> Option<LongDouble> {

@@ -83,7 +83,13 @@ fn add_if_missing(collection: &mut Collection, member: MemberRef<'_>) {
     }
     match collection {
         // The member gets a new number, so that a scan which is in progress misses nothing.
-        Collection::Hash(table) | Collection::Set(table) => table.insert(&member.name, &member.value),
-        Collection::SortedSet(_) | Collection::List(_) => collection.push(&member.to_member()),
-    };
+        Collection::Hash(table) | Collection::Set(table) => {
+            table.insert(&member.name, &member.value);
+            if let Some(deadline) = member.deadline.get() {
+                let number = table.nth(table.length() - 1).number;
+                table.set_deadline(number, Some(deadline));
+            }
+        }
+        Collection::SortedSet(_) | Collection::List(_) => _ = collection.push(&member.to_member()),
+    }
 }

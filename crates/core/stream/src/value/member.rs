@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivermark_commands::Rejection;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::varint::{put_varint, varint_len};
-use rivermark_types::parse_integer;
+use rivermark_types::{UnixMillis, parse_integer};
 
 /// No hash or set ever has this many additions. The limit keeps a forged payload from using up the numbers.
 pub(super) const NUMBERS_MAX: u64 = 1 << 62;
@@ -21,6 +21,25 @@ pub(crate) struct Member {
     pub name: Text,
     /// Only in a hash.
     pub value: Text,
+    pub deadline: FieldDeadline,
+}
+
+/// When a field of a hash expires, if it does. It takes half the space of an option.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FieldDeadline(UnixMillis);
+
+impl FieldDeadline {
+    pub const NONE: Self = Self(UnixMillis::new(0));
+
+    pub fn get(self) -> Option<UnixMillis> {
+        (self != Self::NONE).then_some(self.0)
+    }
+}
+
+impl From<Option<UnixMillis>> for FieldDeadline {
+    fn from(deadline: Option<UnixMillis>) -> Self {
+        deadline.map_or(Self::NONE, |at| Self(at.max(UnixMillis::new(1))))
+    }
 }
 
 /// A name or a value within a collection.
@@ -73,23 +92,39 @@ pub(crate) struct MemberRef<'a> {
     pub number: u64,
     pub name: Item<'a>,
     pub value: Item<'a>,
+    pub deadline: FieldDeadline,
 }
 
 impl<'a> MemberRef<'a> {
     /// A string, or an item of a list.
     pub fn of(name: Item<'a>) -> Self {
-        Self { number: 0, name, value: Item::EMPTY }
+        Self::new(0, name, Item::EMPTY)
+    }
+
+    /// One that does not expire.
+    #[inline]
+    pub fn new(number: u64, name: Item<'a>, value: Item<'a>) -> Self {
+        Self { number, name, value, deadline: FieldDeadline::NONE }
+    }
+
+    pub fn has_expired(&self, now: UnixMillis) -> bool {
+        self.deadline.get().is_some_and(|deadline| deadline <= now)
     }
 
     pub fn to_member(self) -> Member {
-        Member { number: self.number, name: self.name.to_text(), value: self.value.to_text() }
+        Member {
+            number: self.number,
+            name: self.name.to_text(),
+            value: self.value.to_text(),
+            deadline: self.deadline,
+        }
     }
 
     pub fn text_bytes(&self) -> usize {
         self.name.len() + self.value.len()
     }
 
-    /// The size of its encoding.
+    /// The size of its encoding, which lacks the deadline.
     pub fn encoded_bytes(&self) -> usize {
         let lengths = varint_len(self.name.len() as u64) + varint_len(self.value.len() as u64);
         varint_len(self.number) + lengths + self.text_bytes()
@@ -106,12 +141,22 @@ impl<'a> MemberRef<'a> {
 }
 
 impl Member {
+    /// One that does not expire.
+    pub fn new(number: u64, name: Text, value: Text) -> Self {
+        Self { number, name, value, deadline: FieldDeadline::NONE }
+    }
+
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { number: u64::decode(reader)?, name: text(&reader.bytes()?), value: text(&reader.bytes()?) })
+        Ok(Self::new(u64::decode(reader)?, text(&reader.bytes()?), text(&reader.bytes()?)))
     }
 
     pub fn view(&self) -> MemberRef<'_> {
-        MemberRef { number: self.number, name: Item::Shared(&self.name), value: Item::Shared(&self.value) }
+        MemberRef {
+            number: self.number,
+            name: Item::Shared(&self.name),
+            value: Item::Shared(&self.value),
+            deadline: self.deadline,
+        }
     }
 }
 

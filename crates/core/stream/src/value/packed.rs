@@ -7,7 +7,7 @@
 //! | hash | as in a set; length, value |
 //! | sorted set | length, name, the bytes of the score in reverse order, which makes whole numbers short |
 //!
-//! All numbers are varints. This form exists only in memory.
+//! All numbers are varints. This form exists only in memory, and has no place for the deadlines of fields.
 
 use std::ops::Range;
 
@@ -79,7 +79,7 @@ impl Packed {
             names.sort_unstable();
             names.is_sorted_by(|one, next| one != next)
         };
-        let is_canonical = members.iter().all(is_valid)
+        let is_canonical = members.iter().all(|member| is_valid(member) && member.deadline.get().is_none())
             && members.is_sorted_by(is_before)
             && (kind == ValueType::List || names_differ());
         is_canonical.then(|| Self::of(kind, members.iter().map(Member::view)))
@@ -215,6 +215,6 @@ impl<'a> Iterator for Members<'a> {
         } else if self.kind == ValueType::SortedSet {
             number = take_varint(rest)?.swap_bytes();
         }
-        Some(MemberRef { number, name: Item::Borrowed(name), value: Item::Borrowed(value) })
+        Some(MemberRef::new(number, Item::Borrowed(name), Item::Borrowed(value)))
     }
 }

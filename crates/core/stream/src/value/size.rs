@@ -14,6 +14,8 @@ const TINY_BYTES_MAX: usize = 2048;
 const RECORD_FRAME_BYTES: usize = 2;
 /// The value's own record, without the name of its key.
 const HEAD_RECORD_BYTES: usize = RECORD_FRAME_BYTES + 8;
+/// A varint of Unix milliseconds.
+const DEADLINE_RECORD_BYTES: usize = 6;
 
 impl Value {
     /// The weight of the value in the limits of replies, scripts and moves. Logs are replayed with it, so it never changes.
@@ -21,7 +23,9 @@ impl Value {
         let contents = match &self.contents {
             Contents::String(_) | Contents::Buffer(_) => self.text_bytes(),
             Contents::Packed(packed) if self.is_tiny() => packed.encoded_bytes(),
-            _ => sizes::COLLECTION + self.length() * sizes::MEMBER + self.text_bytes(),
+            _ => {
+                sizes::COLLECTION + self.length() * sizes::MEMBER + self.text_bytes() + self.deadline_bytes()
+            }
         };
         sizes::VALUE + contents + self.letter_bytes()
     }
@@ -32,14 +36,16 @@ impl Value {
             return self.memory_bytes();
         }
         let length = self.length();
-        let structure = match (self.value_type(), packed::fits(length, self.text_bytes())) {
-            (ValueType::String, _) => 0,
-            (ValueType::List | ValueType::Set, true) => length,
-            (ValueType::Hash, true) => 2 * length,
-            (ValueType::SortedSet, true) => 8 * length,
-            (ValueType::List, false) => sizes::COLLECTION + length * sizes::LIST_ITEM,
-            (_, false) => sizes::COLLECTION + length * sizes::MEMBER,
-        };
+        let deadline_bytes = self.deadline_bytes();
+        let structure =
+            match (self.value_type(), deadline_bytes == 0 && packed::fits(length, self.text_bytes())) {
+                (ValueType::String, _) => 0,
+                (ValueType::List | ValueType::Set, true) => length,
+                (ValueType::Hash, true) => 2 * length,
+                (ValueType::SortedSet, true) => 8 * length,
+                (ValueType::List, false) => sizes::COLLECTION + length * sizes::LIST_ITEM,
+                (_, false) => sizes::COLLECTION + length * sizes::MEMBER + deadline_bytes,
+            };
         (sizes::SMALLER_VALUE + structure + self.text_bytes() + self.letter_bytes()).min(self.memory_bytes())
     }
 
@@ -54,7 +60,9 @@ impl Value {
         // The size of a name or a value is in the member, and in the length of its record.
         let longer_lengths = 2 * (varint_len((self.text_bytes() / length.max(1)) as u64) - 1);
         let each = RECORD_FRAME_BYTES + number + 2 + longer_lengths;
-        HEAD_RECORD_BYTES + length * each + self.text_bytes() + self.letter_bytes()
+        let deadlines =
+            self.field_deadlines().map_or(0, |deadlines| deadlines.count() * DEADLINE_RECORD_BYTES);
+        HEAD_RECORD_BYTES + length * each + deadlines + self.text_bytes() + self.letter_bytes()
     }
 
     /// Whether a read of the value weighs as much as all of it. That holds for strings and for the smallest collections.
@@ -71,6 +79,10 @@ impl Value {
             Contents::Packed(packed) => packed.text_bytes(),
             Contents::Unpacked(collection) => collection.text_bytes(),
         }
+    }
+
+    fn deadline_bytes(&self) -> usize {
+        self.field_deadlines().map_or(0, |all| sizes::FIELD_DEADLINES + all.count() * sizes::FIELD_DEADLINE)
     }
 
     fn letter_bytes(&self) -> usize {

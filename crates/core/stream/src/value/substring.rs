@@ -4,12 +4,66 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rivermark_commands::query::StringRead;
-use rivermark_commands::value::{BitAction, BitField, IndexRange, Overflow, ValueOutcome};
+use rivermark_commands::value::{
+    BitAction, BitField, BitOperator, BitSearch, IndexRange, Overflow, ValueOutcome,
+};
 use rivermark_commands::{Outcome, dispatch, operations};
+use xxhash_rust::xxh3::xxh3_64;
 
-/// A missing key reads as an empty string.
-pub(crate) fn read(text: &Bytes, read: &StringRead) -> Outcome {
-    operations!(StringRead => dispatch!(read, text))
+/// For most reads, a missing key is an empty string.
+pub(crate) fn read(text: Option<Bytes>, read: &StringRead) -> Outcome {
+    match (text, read) {
+        (None, StringRead::Digest) => Outcome::Nil,
+        (None, StringRead::BitPosition(search)) => Outcome::Integer(if search.bit { -1 } else { 0 }),
+        (text, read) => operations!(StringRead => dispatch!(read, &text.unwrap_or_default())),
+    }
+}
+
+pub(crate) fn digest(text: &[u8]) -> String {
+    format!("{:016x}", xxh3_64(text))
+}
+
+fn get_digest(text: &Bytes) -> Outcome {
+    Outcome::Bytes(digest(text).into())
+}
+
+fn find_bit(text: &Bytes, &BitSearch { bit: wanted, start, stop, is_in_bits }: &BitSearch) -> Outcome {
+    let unit = if is_in_bits { 1 } else { 8 };
+    let length = 8 * text.len() / unit;
+    let range = IndexRange { start, stop: stop.unwrap_or(-1).max(-(length as i64)) }.within(length);
+    let Range { start, end } = range.start * unit..range.end * unit;
+    let skipped = if wanted { 0 } else { 0xff };
+    let bytes = (start / 8..end.div_ceil(8)).filter(|byte| text[*byte] != skipped);
+    let mut offsets = bytes.flat_map(|byte| (8 * byte).max(start)..(8 * byte + 8).min(end));
+    let padding = (!wanted && stop.is_none() && start < end).then_some(end);
+    Outcome::Integer(
+        offsets.find(|offset| bit(text, *offset) == wanted).or(padding).map_or(-1, |it| it as i64),
+    )
+}
+
+/// BITOP. Shorter sources count as padded with zeros.
+pub(crate) fn combine_bits(operator: BitOperator, sources: &[&[u8]]) -> Vec<u8> {
+    let mut result = vec![0; sources.iter().map(|source| source.len()).max().unwrap_or(0)];
+    for (index, out) in result.iter_mut().enumerate() {
+        let mut bytes = sources.iter().map(|source| source.get(index).copied().unwrap_or(0));
+        let first = bytes.next().unwrap_or(0);
+        let any = |one, other| one | other;
+        *out = match operator {
+            BitOperator::And => bytes.fold(first, |one, other| one & other),
+            BitOperator::Or => bytes.fold(first, any),
+            BitOperator::Xor => bytes.fold(first, |one, other| one ^ other),
+            BitOperator::Not => !first,
+            BitOperator::OnlyFirst => first & !bytes.fold(0, any),
+            BitOperator::OnlyOthers => !first & bytes.fold(0, any),
+            BitOperator::FirstAndOther => first & bytes.fold(0, any),
+            BitOperator::One => {
+                let (once, twice) =
+                    bytes.fold((first, 0), |(once, twice), byte| (once | byte, twice | once & byte));
+                once & !twice
+            }
+        };
+    }
+    result
 }
 
 fn length(text: &[u8]) -> Outcome {

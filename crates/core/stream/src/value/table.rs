@@ -8,7 +8,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use either::Either;
 use rivermark_commands::value::{MemberScan, ValueType};
+use rivermark_types::UnixMillis;
 
+use super::deadlines::Deadlines;
 use super::member::{Item, Member, MemberRef, NUMBERS_MAX, Text};
 use super::packed::{self, Packed};
 use super::scan;
@@ -26,6 +28,8 @@ pub(crate) struct Tree {
     /// The name and the value of each number.
     in_order: ChunkMap<u64, (Text, Text)>,
     text_bytes: usize,
+    /// `None` if no field has one. A hash with deadlines is never packed.
+    deadlines: Option<Box<Deadlines>>,
 }
 
 impl Table {
@@ -63,6 +67,47 @@ impl Table {
         }
     }
 
+    /// Like [`Self::get`], with the number and the deadline.
+    pub(super) fn member(&self, name: &[u8]) -> Option<MemberRef<'_>> {
+        match self {
+            Self::Packed(packed) => packed.find(name).map(|(_, member)| member),
+            Self::Tree(tree) => {
+                let number = tree.number_of(name)?;
+                Some(tree.view(number, tree.in_order.get(&number)?))
+            }
+        }
+    }
+
+    pub(super) fn deadlines(&self) -> Option<&Deadlines> {
+        if let Self::Tree(tree) = self { tree.deadlines.as_deref() } else { None }
+    }
+
+    pub(super) fn deadlines_mut(&mut self) -> Option<&mut Deadlines> {
+        if let Self::Tree(tree) = self { tree.deadlines.as_deref_mut() } else { None }
+    }
+
+    /// Returns false if there is no member with this number.
+    pub(super) fn set_deadline(&mut self, number: u64, deadline: Option<UnixMillis>) -> bool {
+        let tree = self.unpacked();
+        let exists = tree.in_order.contains_key(&number);
+        if exists {
+            tree.set_deadline(number, deadline);
+        }
+        exists
+    }
+
+    /// Removes up to so many fields that have expired, the earliest first. Returns how many.
+    pub(super) fn remove_expired(&mut self, now: UnixMillis, count: usize) -> usize {
+        let mut removed = 0;
+        while removed < count
+            && let Some((_, number)) = self.deadlines().and_then(Deadlines::next).filter(|(at, _)| *at <= now)
+        {
+            self.set_numbered(number, None);
+            removed += 1;
+        }
+        removed
+    }
+
     pub(super) fn nth(&self, position: usize) -> MemberRef<'_> {
         self.members_from(position).next().expect("the position exists")
     }
@@ -78,13 +123,13 @@ impl Table {
         }
     }
 
-    /// Returns whether the name is new.
+    /// Returns whether the name is new. A member that exists keeps its deadline.
     pub(super) fn insert(&mut self, name: &[u8], value: &[u8]) -> bool {
         if self.replace(name, value) {
             return false;
         }
         let number = self.next_number();
-        self.append(MemberRef { number, name: Item::Borrowed(name), value: Item::Borrowed(value) });
+        self.append(MemberRef::new(number, Item::Borrowed(name), Item::Borrowed(value)));
         true
     }
 
@@ -140,10 +185,7 @@ impl Table {
 
     /// Sets or removes the member with a number. A member of the same name is replaced too.
     pub(super) fn set_numbered(&mut self, number: u64, member: Option<MemberRef<'_>>) {
-        if let Self::Packed(packed) = self {
-            *self = Self::Tree(Tree::of(packed.iter()));
-        }
-        let Self::Tree(tree) = self else { unreachable!("it was just unpacked") };
+        let tree = self.unpacked();
         if let Some((name, _)) = tree.in_order.get(&number).cloned() {
             tree.remove(&name);
         }
@@ -151,6 +193,14 @@ impl Table {
             tree.remove(&member.name);
             tree.append(member);
         }
+    }
+
+    fn unpacked(&mut self) -> &mut Tree {
+        if let Self::Packed(packed) = self {
+            *self = Self::Tree(Tree::of(packed.iter()));
+        }
+        let Self::Tree(tree) = self else { unreachable!("it was just unpacked") };
+        tree
     }
 
     /// Returns false if there is no such member.
@@ -165,11 +215,7 @@ impl Table {
                     *self = Self::Tree(Tree::of(packed.iter()));
                     return self.replace(name, value);
                 }
-                let new = MemberRef {
-                    number: old.number,
-                    name: Item::Borrowed(name),
-                    value: Item::Borrowed(value),
-                };
+                let new = MemberRef::new(old.number, Item::Borrowed(name), Item::Borrowed(value));
                 packed.splice(position..position + 1, Some(new));
             }
             Self::Tree(tree) => {
@@ -184,7 +230,9 @@ impl Table {
 
     fn append(&mut self, member: MemberRef<'_>) {
         match self {
-            Self::Packed(packed) if packed.has_room_for(member.text_bytes()) => {
+            Self::Packed(packed)
+                if packed.has_room_for(member.text_bytes()) && member.deadline.get().is_none() =>
+            {
                 packed.splice(packed.length()..packed.length(), Some(member));
             }
             Self::Packed(packed) => {
@@ -223,11 +271,20 @@ impl Tree {
     }
 
     fn at(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = MemberRef<'_>> {
-        self.in_order.at(positions).map(|(number, (name, value))| MemberRef {
-            number: *number,
-            name: Item::Shared(name),
-            value: Item::Shared(value),
-        })
+        self.in_order.at(positions).map(|(number, pair)| self.view(*number, pair))
+    }
+
+    #[inline]
+    fn view<'a>(&self, number: u64, (name, value): &'a (Text, Text)) -> MemberRef<'a> {
+        let deadline = self.deadlines.as_ref().and_then(|all| all.by_number().get(&number).copied());
+        MemberRef { number, name: Item::Shared(name), value: Item::Shared(value), deadline: deadline.into() }
+    }
+
+    fn set_deadline(&mut self, number: u64, deadline: Option<UnixMillis>) {
+        if deadline.is_some() || self.deadlines.is_some() {
+            self.deadlines.get_or_insert_default().set(number, deadline);
+            self.deadlines.take_if(|all| all.count() == 0);
+        }
     }
 
     fn append(&mut self, member: MemberRef<'_>) {
@@ -235,6 +292,7 @@ impl Tree {
         let name = member.name.to_text();
         self.numbers.insert(name.clone(), member.number);
         self.in_order.insert(member.number, (name, member.value.to_text()));
+        self.set_deadline(member.number, member.deadline.get());
     }
 
     fn remove(&mut self, name: &[u8]) {
@@ -242,5 +300,6 @@ impl Tree {
         let (_, number) = self.numbers.remove_at(position);
         let (name, value) = self.in_order.remove(&number).expect("every name has a member");
         self.text_bytes -= name.len() + value.len();
+        self.set_deadline(number, None);
     }
 }

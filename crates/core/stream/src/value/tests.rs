@@ -3,12 +3,13 @@ use proptest::test_runner::{RngAlgorithm, TestRng};
 use rivermark_commands::command::{HashWrite, ListWrite, SetWrite, SortedSetWrite, ValueWrite, ZAddOptions};
 use rivermark_commands::query::{HashRead, ListRead, RandomMembers, SetRead, SortedSetRead, ValueRead};
 use rivermark_commands::value::{End, IndexRange, MemberScan, Selection};
-use rivermark_types::{Score, versions};
+use rivermark_types::{Score, UnixMillis, versions};
 
 use super::list::List;
 use super::table::{Table, Tree};
 use super::*;
 
+const NOW: UnixMillis = UnixMillis::new(1);
 const COLLECTIONS: [ValueType; 4] = [ValueType::Hash, ValueType::Set, ValueType::SortedSet, ValueType::List];
 
 #[test]
@@ -113,10 +114,18 @@ fn the_form_of_a_collection_changes_no_reply_no_record_and_no_size() {
             let write = if random.next_u32().is_multiple_of(10) != grows { addition } else { removal };
             let write = write(kind, name.clone(), random.next_u32());
             let was_packed = matches!(value.contents, Contents::Packed(_));
-            assert_eq!(value.change_collection(|it| it.write(&write)), Some(tree.write(&write)), "{write:?}");
+            assert_eq!(
+                value.change_collection(|it| it.write(&write, NOW)),
+                Some(tree.write(&write, NOW)),
+                "{write:?}"
+            );
             form_changes += usize::from(was_packed != matches!(value.contents, Contents::Packed(_)));
             for read in reads(kind, name, random.next_u64()) {
-                assert_eq!(value.collection().and_then(|it| it.read(&read)), tree.read(&read), "{read:?}");
+                assert_eq!(
+                    value.collection().and_then(|it| it.read(&read, NOW)),
+                    tree.read(&read, NOW),
+                    "{read:?}"
+                );
             }
             let records = encoded(tree.members_from(0));
             assert_eq!(encoded(value.members_from(0)), records);
@@ -140,7 +149,7 @@ fn up_to_128_members_are_packed_and_count_for_little_more_than_their_text() {
         let mut value = Value::empty(kind);
         for length in 1..=129 {
             let write = addition(kind, format!("member{length:05}").into(), 1);
-            value.change_collection(|it| it.write(&write));
+            value.change_collection(|it| it.write(&write, NOW));
             assert_eq!(matches!(value.contents, Contents::Packed(_)), length <= 128, "{kind:?} {length}");
             let counted = value.counted_bytes(versions::SMALLER_VALUES);
             assert_eq!(counted <= 32 + 20 * length, length <= 128, "{kind:?} {length} {counted}");

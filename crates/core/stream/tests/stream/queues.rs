@@ -6,6 +6,7 @@ mod counts;
 mod dead_letters;
 mod delays;
 mod fairness;
+mod field_expiry;
 mod filters;
 mod guards;
 mod joining;

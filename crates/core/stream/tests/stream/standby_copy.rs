@@ -25,10 +25,14 @@ pub struct StandbyCopy {
 
 impl StandbyCopy {
     pub fn new(settings: Settings) -> Self {
+        Self::at_version(settings, versions::POINTS)
+    }
+
+    pub fn at_version(settings: Settings, version: u32) -> Self {
         let cold = Host::new(streams_with_sections_of::<2>());
         let mut copy = Self { machine: cold.machine.clone(), cold, previous: None, point: 0 };
         copy.apply(0, Command::Configure(settings));
-        copy.apply(0, Command::Version(versions::POINTS));
+        copy.apply(0, Command::Version(version));
         copy.apply(0, Command::SetRole(AssignedRole { role: Role::Standby { follower: 7 }, epoch: EPOCH }));
         copy
     }

@@ -194,7 +194,7 @@ fn is_on_values(parsed: &Parsed) -> bool {
     matches!(
         parsed,
         Parsed::Command(Command::Value(_) | Command::MultiKey(_) | Command::Lock(_))
-            | Parsed::Query(Query::Value(_) | Query::Strings(_))
+            | Parsed::Query(Query::Value(_) | Query::Strings(_) | Query::CountDistinct(_))
             | Parsed::Pop(..)
             | Parsed::Script(_)
     )

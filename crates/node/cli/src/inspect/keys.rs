@@ -105,7 +105,12 @@ pub(crate) async fn get(client: &Client, arguments: &GetArguments) -> anyhow::Re
     }
     for member in &value.members {
         match (&member.field, &member.score) {
-            (Some(field), _) => say!("{field}={}", member.value),
+            (Some(field), _) => match member.ttl_ms.filter(|_| !arguments.raw) {
+                Some(ms) => {
+                    say!("{field}={}  (expires in {})", member.value, rivermark_output::human::duration(ms))
+                }
+                None => say!("{field}={}", member.value),
+            },
             (None, Some(score)) => say!("{score}  {}", member.value),
             (None, None) if arguments.raw && !stdout().is_terminal() => write(&member.value.0),
             (None, None) => say!("{}", member.value),

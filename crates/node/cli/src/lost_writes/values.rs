@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use rivermark_commands::command::{
-    Comparison, ExistingOnly, ExpireCondition, HashWrite, ListWrite, MultiKeyWrite, SetCondition, SetExpiry,
-    SetString, SetWrite, SortedSetWrite, StringWrite, ValueWrite, ZAddOptions,
+    BoundedIncrement, Comparison, Deadline, Existing, ExistingOnly, ExpireCondition, HashWrite, ListWrite,
+    MultiKeyWrite, SetCondition, SetExpiry, SetString, SetWrite, SortedSetWrite, StringWrite, ValueWrite,
+    ZAddOptions,
 };
 use rivermark_commands::value::{End, IndexRange, ScoreRange};
 use rivermark_commands::{Command, operations};
@@ -17,7 +18,7 @@ type Words = (&'static str, String);
 /// `None` for other commands, and for some rare ones that carry no data.
 pub(super) fn line(command: &Command, stamp: UnixMillis) -> Option<String> {
     if let Command::MultiKey(write) = command {
-        return of_several_keys(write);
+        return of_several_keys(write, stamp);
     }
     let (name, rest) = if let Command::Value(value) = command {
         of_value(&value.write, stamp)?
@@ -44,7 +45,7 @@ fn quoted<'a>(all: impl IntoIterator<Item = &'a Bytes>) -> String {
     all.into_iter().map(|text| quote(text)).collect::<Vec<_>>().join(" ")
 }
 
-fn of_several_keys(write: &MultiKeyWrite) -> Option<String> {
+fn of_several_keys(write: &MultiKeyWrite, stamp: UnixMillis) -> Option<String> {
     let keys = quoted(write.keys().map(|key| key.name()));
     let of_pairs =
         |pairs: &[(StreamKey, Bytes)]| quoted(pairs.iter().flat_map(|(key, text)| [key.name(), text]));
@@ -56,7 +57,20 @@ fn of_several_keys(write: &MultiKeyWrite) -> Option<String> {
             format!("LMOVE {keys} {} {}", side(from_end), side(to_end))
         }
         MultiKeyWrite::MoveMember { member, .. } => format!("SMOVE {keys} {}", quote(member)),
-        MultiKeyWrite::Pop(_) | MultiKeyWrite::StoreCombination { .. } | MultiKeyWrite::StoreRange { .. } => {
+        MultiKeyWrite::SetExpiringStrings { pairs, condition, expiry } => {
+            format!(
+                "MSETEX {} {}{}{}",
+                pairs.len(),
+                of_pairs(pairs),
+                existing(*condition, ""),
+                of_expiry(*expiry, stamp)
+            )
+        }
+        MultiKeyWrite::MergeDistinct { .. } => format!("PFMERGE {keys}"),
+        MultiKeyWrite::Pop(_)
+        | MultiKeyWrite::StoreBits { .. }
+        | MultiKeyWrite::StoreCombination { .. }
+        | MultiKeyWrite::StoreRange { .. } => {
             return None;
         }
     })
@@ -93,6 +107,22 @@ fn of_value(write: &ValueWrite, stamp: UnixMillis) -> Option<Words> {
             ("HSET", quoted(pairs.iter().flat_map(|(field, value)| [field, value])))
         }
         ValueWrite::Hash(HashWrite::IncrementFloat(field, by)) => ("HINCRBYFLOAT", quoted([field, by])),
+        ValueWrite::String(StringWrite::IncrementWithin(increment)) => of_increx(increment, stamp),
+        ValueWrite::Hash(HashWrite::SetAndExpire(condition, expiry, pairs)) => {
+            let words = quoted(pairs.iter().flat_map(|(field, value)| [field, value]));
+            let options = existing(*condition, "F") + &of_expiry(*expiry, stamp);
+            ("HSETEX", format!("FIELDS {} {words}{options}", pairs.len()))
+        }
+        ValueWrite::Hash(HashWrite::Expire(deadline, condition, fields)) => {
+            of_hexpire(*deadline, *condition, fields, stamp)
+        }
+        ValueWrite::Hash(HashWrite::GetAndExpire(SetExpiry::At(deadline), fields)) => {
+            of_hexpire(*deadline, ExpireCondition::Always, fields, stamp)
+        }
+        ValueWrite::Hash(HashWrite::Persist(fields) | HashWrite::GetAndExpire(SetExpiry::Never, fields)) => {
+            ("HPERSIST", format!("FIELDS {} {}", fields.len(), quoted(fields)))
+        }
+        ValueWrite::Hash(HashWrite::Take(fields)) => ("HDEL", quoted(fields)),
         ValueWrite::Set(SetWrite::Pop(count, _)) => ("SPOP", count.unwrap_or(1).to_string()),
         ValueWrite::SortedSet(SortedSetWrite::Add(options, members)) => of_zadd(*options, members),
         ValueWrite::List(ListWrite::PushIfExists(End::Front, items)) => ("LPUSHX", quoted(items)),
@@ -118,18 +148,61 @@ fn of_set(SetString { text, condition, expiry, .. }: &SetString, stamp: UnixMill
         SetCondition::IfExists => " XX".to_owned(),
         SetCondition::If(comparison) => format!(" {}", compared(comparison)),
     };
-    let expiry = match expiry {
+    ("SET", format!("{}{condition}{}", quote(text), of_expiry(*expiry, stamp)))
+}
+
+fn of_expiry(expiry: SetExpiry, stamp: UnixMillis) -> String {
+    match expiry {
         SetExpiry::Never => String::new(),
         SetExpiry::Keep => " KEEPTTL".to_owned(),
         SetExpiry::At(deadline) => format!(" PXAT {}", deadline.time(stamp).get()),
+    }
+}
+
+fn existing(condition: Existing, prefix: &str) -> String {
+    match condition {
+        Existing::Any => String::new(),
+        Existing::None => format!(" {prefix}NX"),
+        Existing::All => format!(" {prefix}XX"),
+    }
+}
+
+fn of_hexpire(deadline: Deadline, condition: ExpireCondition, fields: &[Bytes], stamp: UnixMillis) -> Words {
+    let condition = match condition {
+        ExpireCondition::Always => "",
+        ExpireCondition::IfNone => " NX",
+        ExpireCondition::IfSome => " XX",
+        ExpireCondition::IfLater => " GT",
+        ExpireCondition::IfEarlier => " LT",
     };
-    ("SET", format!("{}{condition}{expiry}", quote(text)))
+    (
+        "HPEXPIREAT",
+        format!("{}{condition} FIELDS {} {}", deadline.time(stamp).get(), fields.len(), quoted(fields)),
+    )
+}
+
+fn of_increx(increment: &BoundedIncrement, stamp: UnixMillis) -> Words {
+    let mut words =
+        format!("{} {}", if increment.is_decimal { "BYFLOAT" } else { "BYINT" }, quote(&increment.by));
+    for (option, bound) in [("LBOUND", &increment.min), ("UBOUND", &increment.max)] {
+        words.extend(bound.as_ref().map(|bound| format!(" {option} {}", quote(bound))));
+    }
+    words.extend(increment.saturates.then_some(" SATURATE"));
+    match increment.expiry {
+        SetExpiry::Keep => {}
+        SetExpiry::Never => words += " PERSIST",
+        at => words += &of_expiry(at, stamp),
+    }
+    words.extend(increment.keeps_deadline.then_some(" ENX"));
+    ("INCREX", words)
 }
 
 fn compared(comparison: &Comparison) -> String {
     match comparison {
         Comparison::Equal(text) => format!("IFEQ {}", quote(text)),
         Comparison::NotEqual(text) => format!("IFNE {}", quote(text)),
+        Comparison::DigestEqual(digest) => format!("IFDEQ {}", quote(digest)),
+        Comparison::DigestNotEqual(digest) => format!("IFDNE {}", quote(digest)),
     }
 }
 
@@ -209,7 +282,9 @@ mod tests {
         let all = "SET k v IFEQ w KEEPTTL|GETDEL k|DELEX k IFNE w|INCRBY k -3|HSET k a 1 b 2|HDEL k a|HINCRBY k a 2|SADD k a b|SREM k a|\
                    ZADD k XX GT 1.5 a -inf b|ZREM k a|ZREMRANGEBYSCORE k 0.5 inf|ZPOPMIN k 2|LPUSH k a|RPUSH k a b|LSET k -1 a|LREM k 0 a|\
                    LTRIM k 1 -1|DEL k l|PERSIST k|MSET k a l b|LMOVE k l RIGHT LEFT|APPEND k a|SETRANGE k 2 a|HSETNX k a 1|\
-                   LINSERT k AFTER a b|RPUSHX k a|LPOP k 2|ZPOPMAX k 2";
+                   LINSERT k AFTER a b|RPUSHX k a|LPOP k 2|ZPOPMAX k 2|PFADD k a b|PFMERGE k l|MSETEX 1 k a XX PXAT 5|\
+                   HSETEX k FIELDS 1 a b FNX KEEPTTL|HPEXPIREAT k 5 GT FIELDS 1 a|HPERSIST k FIELDS 1 a|\
+                   INCREX k BYINT 2 UBOUND 9 SATURATE PXAT 5 ENX|SET k v IFDNE 0";
         for typed in all.split('|').chain([&*format!("SET k {}", "v".repeat(5000))]) {
             assert_eq!(printed(typed), typed);
         }

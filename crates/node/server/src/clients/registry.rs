@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rivermark_config::RedisMode;
-use rivermark_protocol::commands::parsed::{CallerPolicy, ClientKill};
+use rivermark_config::{ClientListScope, Config, RedisMode};
 use rivermark_protocol::{Protocol, RedisVersion};
+use rivermark_raft::NODE_ID_MAX;
 use rivermark_router::Transport;
-use rivermark_types::ConnectionId;
+use rivermark_types::{ConnectionId, NodeId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -24,8 +24,10 @@ use crate::clients::pauses::Pauses;
 
 #[derive(Debug, Default)]
 pub struct Clients {
-    last_id: AtomicU64,
-    /// The value of `last_id` at the last CONFIG RESETSTAT.
+    total: AtomicU64,
+    /// Set if the ids must be unique in the cluster.
+    node_in_ids: Option<NodeId>,
+    /// The value of `total` at the last CONFIG RESETSTAT.
     counted_from: AtomicU64,
     connected: RwLock<BTreeMap<ConnectionId, Arc<Client>>>,
     /// CLIENT PAUSE.
@@ -36,8 +38,19 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(redis_version: RedisVersion, redis_mode: RedisMode) -> Self {
-        Self { redis_version, redis_mode, ..Self::default() }
+    pub fn new(config: &Config, node: NodeId) -> Self {
+        Self {
+            node_in_ids: (config.client_list_scope == ClientListScope::Cluster).then_some(node),
+            redis_version: config.redis_version.0,
+            redis_mode: config.redis_mode,
+            ..Self::default()
+        }
+    }
+
+    /// The node is in the low bits, so that ids grow, and JavaScript represents those of the first 2^33 connections exactly.
+    fn next_id(&self) -> ConnectionId {
+        let number = self.total.fetch_add(1, Ordering::Relaxed) + 1;
+        ConnectionId::new(self.node_in_ids.map_or(number, |node| number * (NODE_ID_MAX + 1) + node.get()))
     }
 
     /// Registers a new connection, which starts as the user `account`. Returns `None` if there are already `max`
@@ -55,7 +68,7 @@ impl Clients {
         if connected.len() >= max {
             return None;
         }
-        let id = ConnectionId::new(self.last_id.fetch_add(1, Ordering::Relaxed) + 1);
+        let id = self.next_id();
         let client = Arc::new(Client {
             id,
             transport,
@@ -114,7 +127,7 @@ impl Clients {
 
     /// The number of connections since the start of the node.
     pub fn total(&self) -> u64 {
-        self.last_id.load(Ordering::Relaxed)
+        self.total.load(Ordering::Relaxed)
     }
 
     /// The number of connections since the last CONFIG RESETSTAT.
@@ -183,25 +196,6 @@ impl Clients {
             client.kill();
         }
         evicted.into_iter().map(|(client, _)| client).collect()
-    }
-
-    /// CLIENT KILL with filters. Returns how many connections it closed.
-    pub fn kill(&self, filter: &ClientKill, caller: ConnectionId) -> i64 {
-        let spared = |client: &Client| filter.caller == CallerPolicy::Skip && client.id == caller;
-        let matched: Vec<_> =
-            self.all().into_iter().filter(|client| !spared(client) && client.matches(filter)).collect();
-        for client in &matched {
-            client.kill();
-        }
-        matched.len() as i64
-    }
-
-    /// CLIENT KILL with an address. Returns false if no connection has it.
-    pub fn kill_address(&self, address: &[u8]) -> bool {
-        let found = self.all().into_iter().find(|client| client.peer.to_string().as_bytes() == address);
-        let Some(client) = found else { return false };
-        client.kill();
-        true
     }
 }
 

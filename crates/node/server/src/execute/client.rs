@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rivermark_config::ClientListScope;
 use rivermark_protocol::commands::parsed::{
-    ClientAttribute, ClientCommand, ClientFilter, OptInTracking, Switch,
+    ClientAttribute, ClientCommand, ClientsCommand, ConnectionCommand, NodeCommand, OptInTracking, Switch,
 };
-use rivermark_protocol::{Frame, ReplyError};
+use rivermark_protocol::{Frame, Parsed, ReplyError};
+use rivermark_wire::peer::ClientsResponse;
 
 use crate::clients::access::Access;
-use crate::clients::{Client, ClientInfo, Clients};
+use crate::clients::{Client, ClientInfo, Clients, selection};
+use crate::node::Node;
 
 pub fn execute(
     access: &Access,
@@ -20,15 +23,11 @@ pub fn execute(
     Ok(match command {
         ClientCommand::Id => Frame::Integer(client.id.get().cast_signed()),
         ClientCommand::Info => Frame::Verbatim(Bytes::from(client.line() + "\n")),
-        ClientCommand::List(filter) => Frame::Verbatim(list(clients, &filter)),
-        ClientCommand::Kill(filter) => {
-            if let Some(user) = &filter.user {
-                access.accounts().get(user).ok_or_else(|| ReplyError::NoSuchUser(user.clone()))?;
-            }
-            Frame::Integer(clients.kill(&filter, client.id))
+        ClientCommand::Clients(command) => {
+            check_user(access, &command)?;
+            let request = selection::request_for(command.clone(), client.id);
+            reply(&command, selection::carry_out(clients, &request))?
         }
-        ClientCommand::KillAddress(address) if clients.kill_address(&address) => Frame::OK,
-        ClientCommand::KillAddress(_) => return Err(ReplyError::NoSuchClient),
         ClientCommand::SetName(name) => {
             set_name(client, &name)?;
             Frame::OK
@@ -60,10 +59,6 @@ pub fn execute(
             clients.pauses.end();
             Frame::OK
         }
-        ClientCommand::Unblock(id, reason) => {
-            let unblocked = clients.get(id).is_some_and(|client| client.unblock(reason));
-            Frame::Integer(i64::from(unblocked))
-        }
         ClientCommand::Tracking(tracking) => {
             client.update_info(|info| info.tracking = tracking);
             Frame::OK
@@ -72,6 +67,60 @@ pub fn execute(
         ClientCommand::TrackingRedirect => Frame::Integer(client.info().tracking_redirect()),
         ClientCommand::Caching(answer) => return Err(caching_error(client.info().tracking, answer)),
     })
+}
+
+/// A command that covers other nodes has to wait for them, which no command about the connection can.
+pub fn apply_scope(parsed: Parsed, scope: ClientListScope) -> Parsed {
+    match parsed {
+        Parsed::Connection(ConnectionCommand::Client(ClientCommand::Clients(command)))
+            if scope == ClientListScope::Cluster =>
+        {
+            Parsed::Node(NodeCommand::Clients(command))
+        }
+        other => other,
+    }
+}
+
+/// Runs a command on all nodes and routers. This one comes last, because the command may close the caller's connection.
+pub async fn execute_in_cluster(
+    node: &Node,
+    client: &Client,
+    command: ClientsCommand,
+) -> Result<Frame, ReplyError> {
+    check_user(&node.access, &command)?;
+    let request = selection::request_for(command.clone(), client.id);
+    // Clients of different routers can have the same loopback address, and this form closes one connection.
+    if matches!(command, ClientsCommand::KillAddress(_))
+        && selection::carry_out(&node.clients, &request).count > 0
+    {
+        return Ok(Frame::OK);
+    }
+    let others = node.pubsub.ask_other_clients(request.clone()).await;
+    let mut total = selection::carry_out(&node.clients, &request);
+    selection::add(&mut total, others?);
+    reply(&command, total)
+}
+
+fn check_user(access: &Access, command: &ClientsCommand) -> Result<(), ReplyError> {
+    if let ClientsCommand::Kill(filter) = command
+        && let Some(user) = &filter.user
+        && access.accounts().get(user).is_none()
+    {
+        return Err(ReplyError::NoSuchUser(user.clone()));
+    }
+    Ok(())
+}
+
+fn reply(
+    command: &ClientsCommand,
+    ClientsResponse { lines, count }: ClientsResponse,
+) -> Result<Frame, ReplyError> {
+    match command {
+        ClientsCommand::List(_) => Ok(Frame::Verbatim(lines.concat().into())),
+        ClientsCommand::KillAddress(_) if count == 0 => Err(ReplyError::NoSuchClient),
+        ClientsCommand::KillAddress(_) => Ok(Frame::OK),
+        ClientsCommand::Kill(_) | ClientsCommand::Unblock(..) => Ok(Frame::Integer(count.cast_signed())),
+    }
 }
 
 fn tracking_info(info: &ClientInfo) -> Frame {
@@ -114,17 +163,4 @@ fn set_attribute(client: &Client, attribute: ClientAttribute, value: &Bytes) {
         ClientAttribute::LibraryName => info.library_name = value,
         ClientAttribute::LibraryVersion => info.library_version = value,
     });
-}
-
-fn list(clients: &Clients, filter: &ClientFilter) -> Bytes {
-    let mut text = String::new();
-    for client in clients.all() {
-        if filter.kind.is_none_or(|kind| kind == client.kind())
-            && (filter.ids.is_empty() || filter.ids.contains(&client.id))
-        {
-            text.push_str(&client.line());
-            text.push('\n');
-        }
-    }
-    Bytes::from(text)
 }

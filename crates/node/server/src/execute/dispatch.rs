@@ -253,7 +253,7 @@ fn plan(
     add_connection(&mut parsed, Marker { node, state, client });
     note_keys(node, state.account.name(), spec, &parsed, topology);
     let permit = || Permit::new(&state.account, spec, request, state.database);
-    let next = match parsed {
+    let next = match super::client::apply_scope(parsed, node.config.client_list_scope) {
         Parsed::Reply(_) if state.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
         Parsed::Reply(frame) => Next::Reply(frame),
         Parsed::Command(command) if is_restricted_copy => {
@@ -313,6 +313,7 @@ fn note_keys(node: &Node, user: &[u8], spec: &'static CommandSpec, parsed: &Pars
         {
             write.keys().collect()
         }
+        Parsed::Query(Query::CountDistinct(keys)) => keys.iter().collect(),
         Parsed::Query(Query::Combine(combination, _)) => combination.keys.iter().collect(),
         _ => return,
     };

@@ -119,7 +119,10 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         Section::LatencyStats => commands::latency_stats(&node.telemetry.stats),
         Section::Cluster => cluster::health(node.config.redis_mode, node.health.summary()),
         Section::Time => cluster::time(&node.health.times_ahead().await),
-        Section::Keyspace => cluster::keyspace(&node.shards, node.config.redis_version.0).await,
+        Section::Keyspace => {
+            cluster::keyspace(&node.shards, node.config.redis_version.0, node.cluster.topology().version())
+                .await
+        }
         // There are no modules.
         Section::Modules => Vec::new(),
     }

@@ -104,6 +104,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
             Ok(Frame::OK)
         }
         NodeCommand::Cluster(command) => Ok(cluster::execute(cluster, client.transport, view, &command)),
+        NodeCommand::Clients(command) => super::client::execute_in_cluster(node, client, command).await,
         NodeCommand::PubSub(command) => Ok(pubsub::execute(&node.pubsub, command).await),
         NodeCommand::Publish(message) => pubsub::publish(node, message).await,
         NodeCommand::Sentinel(command) => sentinel::execute(&node.sentinel, cluster, client, view, command),

@@ -129,7 +129,7 @@ pub fn prepare(
             if is_restricted_copy {
                 copies.insert(steps.len(), Permit::new(&state.account, spec, &request, state.database));
             }
-            parsed
+            super::client::apply_scope(parsed, node.config.client_list_scope)
         });
         let (shape, source) = match parsed {
             // The command is not mistaken, so the others must not run without it.

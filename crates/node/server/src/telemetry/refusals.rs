@@ -244,7 +244,7 @@ mod tests {
     async fn a_long_wait_is_a_finding_at_once_and_a_reset_does_not_hide_it() {
         let refusals = Refusals::default();
         refusals.record(&Refusal { waited: FINDING_AFTER, ..Refusal::new(Cause::LongWait, b"a") }, "");
-        refusals.record_missing_command(b"a", "pfadd", 1);
+        refusals.record_missing_command(b"a", "geoadd", 1);
         refusals.reset();
         assert!(has_finding(&refusals));
         assert_eq!((refusals.episodes().len(), refusals.counted(Cause::LongWait)), (1, 0));

@@ -6,7 +6,7 @@ use rivermark_types::NodeId;
 pub const SESSION_SEED_FREE_BITS: u32 = 20;
 const INCARNATION_BITS: u32 = 24;
 /// The greatest node id that fits into the remaining bits.
-pub(crate) const NODE_ID_MAX: u64 = u64::MAX >> (SESSION_SEED_FREE_BITS + INCARNATION_BITS);
+pub const NODE_ID_MAX: u64 = u64::MAX >> (SESSION_SEED_FREE_BITS + INCARNATION_BITS);
 
 /// Returns a number that differs between all starts of all nodes and has zeros in its free bits.
 pub(crate) fn session_seed(node: NodeId, incarnation: u64) -> u64 {

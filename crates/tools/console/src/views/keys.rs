@@ -146,6 +146,7 @@ pub(crate) fn contents(
         KeyType::Value(ValueType::List) => ("Items", Some(Heading::text("Index"))),
     };
     let skipped = usize::from(first_column.is_none());
+    let has_deadlines = members.iter().any(|member| member.ttl_ms.is_some());
     let rows = members.iter().zip(offset..).map(|(member, index)| {
         let label = member
             .field
@@ -157,8 +158,14 @@ pub(crate) fn contents(
             Some(json) => Span::Preformatted(json),
             None => shown::brief(&member.value, member.value_bytes).into(),
         };
-        Row::new(index, &[spans![label], spans![value]][skipped..])
+        let expiry =
+            member.ttl_ms.map_or_else(|| "never".to_owned(), |ms| format!("in {}", human::duration(ms)));
+        Row::new(
+            index,
+            &[spans![label], spans![value], spans![expiry]][skipped..2 + usize::from(has_deadlines)],
+        )
     });
-    let grid = Grid::new(first_column.into_iter().chain([Heading::wide("Value")]), rows);
+    let last_column = has_deadlines.then(|| Heading::text("Expires"));
+    let grid = Grid::new(first_column.into_iter().chain([Heading::wide("Value")]).chain(last_column), rows);
     (Tile::new(unit, row.length, spans![]), Block::grid_or(grid, "There are no more."))
 }

@@ -11,7 +11,7 @@ use crate::progress::note;
 use crate::server::Fields;
 
 /// Replicas, operators and the import itself send the commands that begin like this.
-const NOT_FROM_PROGRAMS: [&str; 7] = ["psync", "sync", "replconf", "migrate", "cluster|", "module|", "hpttl"];
+const NOT_FROM_PROGRAMS: [&str; 6] = ["psync", "sync", "replconf", "migrate", "cluster|", "module|"];
 
 pub(crate) async fn warn(job: &Job<'_>) -> Result<()> {
     let Some(live) = job.source.live() else { return Ok(()) };
@@ -56,9 +56,9 @@ mod tests {
     #[test]
     fn only_the_missing_commands_of_programs_count() {
         let rows =
-            [("get", 9), ("pfadd", 3), ("JSON.SET", 2), ("sort", 0), ("psync", 1), ("cluster|meet", 1)];
+            [("get", 9), ("geoadd", 3), ("JSON.SET", 2), ("sort", 0), ("psync", 1), ("cluster|meet", 1)];
         let info =
             rows.map(|(name, calls)| (format!("cmdstat_{name}"), format!("calls={calls},usec=5"))).into();
-        assert_eq!(missing(&info).collect::<Vec<_>>(), [("json.set", 2), ("pfadd", 3)]);
+        assert_eq!(missing(&info).collect::<Vec<_>>(), [("geoadd", 3), ("json.set", 2)]);
     }
 }

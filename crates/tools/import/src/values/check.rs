@@ -9,7 +9,7 @@ use super::read::Side;
 use crate::discover;
 use crate::fault::Result;
 use crate::job::Job;
-use crate::model::{ApproxTime, Key, local_ms};
+use crate::model::{Key, local_ms};
 use crate::progress::counted;
 use crate::report::{STRANDED, abbreviate, print};
 
@@ -22,20 +22,19 @@ enum Comparison {
     Skipped,
 }
 
-async fn compare(job: &Job<'_>, key: &Key) -> Result<(Comparison, bool)> {
-    let ((source, _permit), has_expiring_fields) = Side::source(job).load_and_inspect(key).await?;
+async fn compare(job: &Job<'_>, key: &Key) -> Result<Comparison> {
+    let (source, _permit) = Side::source(job).load(key).await?;
     let source = match source {
-        Found::Nothing => return Ok((Comparison::Missing, false)),
-        Found::OtherType => return Ok((Comparison::Skipped, false)),
+        Found::Nothing => return Ok(Comparison::Missing),
+        Found::OtherType => return Ok(Comparison::Skipped),
         Found::Value(source) => source,
     };
-    let comparison = match Side::target(job).load(key).await?.0 {
-        Found::Nothing if ApproxTime::has_passed(source.deadline, local_ms()) => Comparison::Skipped,
+    Ok(match Side::target(job).load(key).await?.0 {
+        Found::Nothing if source.may_have_expired(local_ms()) => Comparison::Skipped,
         Found::Nothing => Comparison::Different("it is missing at the target"),
         Found::OtherType => Comparison::Different("the key holds a different type at the target"),
         Found::Value(target) => source.difference(&target).map_or(Comparison::Equal, Comparison::Different),
-    };
-    Ok((comparison, has_expiring_fields))
+    })
 }
 
 /// Checks values that are not yet counted as equal. Returns the keys that the source does not have.
@@ -48,10 +47,7 @@ pub(super) async fn values(
     job.progress.begin_values("Checking", keys.len());
     for (key, result) in job.each(keys, async |key| compare(job, key).await).await? {
         found.differences.remove(key);
-        if matches!(result, Ok((_, true))) {
-            found.with_expiring_fields.insert(key.clone());
-        }
-        match result.map(|(comparison, _)| comparison) {
+        match result {
             Ok(Comparison::Equal) => found.count += 1,
             Ok(Comparison::Different(what)) => drop(found.differences.insert(key.clone(), what)),
             Ok(Comparison::Missing) => drop(missing.insert(key.clone())),
@@ -104,13 +100,13 @@ pub(crate) async fn forecast(
 ) -> anyhow::Result<(ValueFindings, usize)> {
     let now = Circumstances { may_replace: job.arguments.replace, has_switched, ..Circumstances::default() };
     let forecast = async |key: &Key| {
-        let ((source, _permit), has_expiring_fields) = Side::source(job).load_and_inspect(key).await?;
+        let (source, _permit) = Side::source(job).load(key).await?;
         let Some(source) = source.value() else { return Ok(None) };
         let target = match job.target_error {
             None => Side::target(job).load(key).await?.0,
             Some(_) => Found::Nothing,
         };
-        Ok(Some((plan::step(Some(source), &target, None, now), source.bytes, has_expiring_fields)))
+        Ok(Some((plan::step(Some(source), &target, None, now), source.bytes)))
     };
     let mut found = ValueFindings::default();
     let mut bytes = 0;
@@ -125,12 +121,9 @@ pub(crate) async fn forecast(
             Ok(Some((Step::LeaveAlone(conflict), ..))) => {
                 drop(found.left_alone.insert(key.clone(), conflict))
             }
-            Ok(Some((step, size, has_expiring_fields))) => {
+            Ok(Some((step, size))) => {
                 found.count += 1;
                 bytes += size;
-                if has_expiring_fields {
-                    found.with_expiring_fields.insert(key.clone());
-                }
                 if step == Step::Replace {
                     replaced.insert(key.clone());
                 }

@@ -13,8 +13,6 @@ pub(crate) struct ValueFindings {
     pub differences: BTreeMap<Key, &'static str>,
     pub failed: BTreeMap<Key, String>,
     pub left_alone: BTreeMap<Key, Conflict>,
-    /// Hashes whose fields have times to live, which Rivermark lacks.
-    pub with_expiring_fields: BTreeSet<Key>,
     pub only_at_target: BTreeSet<Key>,
     /// The lists and sorted sets among those.
     pub queues_only_at_target: BTreeSet<Key>,

@@ -12,7 +12,7 @@ use crate::arguments::Depth;
 use crate::discover;
 use crate::fault::Result;
 use crate::job::{Job, Writer};
-use crate::model::{ApproxTime, Key, local_ms};
+use crate::model::{Key, local_ms};
 use crate::plan::Conflict;
 
 /// How many values `--final-check sample` compares with the target.
@@ -29,7 +29,6 @@ pub(crate) struct Values<'a> {
     /// Values of which the target may have more than the source has kept.
     lost: RefCell<BTreeSet<Key>>,
     failed: BTreeMap<Key, String>,
-    with_expiring_fields: RefCell<BTreeSet<Key>>,
 }
 
 impl<'a> Values<'a> {
@@ -42,7 +41,6 @@ impl<'a> Values<'a> {
             left_alone: Default::default(),
             lost: Default::default(),
             failed: Default::default(),
-            with_expiring_fields: Default::default(),
         }
     }
 
@@ -121,7 +119,7 @@ impl<'a> Values<'a> {
         let Some(live) = job.source.live() else { return Ok(BTreeSet::new()) };
         let settled = |key: &&'k Key| {
             let is_settled = !self.failed.contains_key(key) && !self.left_alone.borrow().contains_key(key);
-            Some((*key, *self.owned.borrow().get(key).filter(|_| is_settled)?))
+            Some((*key, self.owned.borrow().get(key).filter(|_| is_settled)?.clone()))
         };
         let copies: Vec<_> = keys.iter().filter_map(settled).collect();
         let epoch = job.source.epoch();
@@ -151,16 +149,9 @@ impl<'a> Values<'a> {
     /// Returns whether the value has changed at the source. If it has not, only a thorough update reads the target.
     async fn update(&self, key: &Key, is_thorough: bool) -> Result<bool> {
         let job = self.job;
-        let owned = self.owned.borrow().get(key).copied();
+        let owned = self.owned.borrow().get(key).cloned();
         let writer = Writer::new(job, key);
-        // Otherwise the check finds the fields that expire.
-        let (source, _permit) = if job.arguments.final_check == Depth::Sample {
-            let (loaded, has_expiring_fields) = Side::source(job).load_and_inspect(key).await?;
-            self.with_expiring_fields.borrow_mut().extend(has_expiring_fields.then(|| key.clone()));
-            loaded
-        } else {
-            Side::source(job).load(key).await?
-        };
+        let (source, _permit) = Side::source(job).load(key).await?;
         let source = source.value();
         let shape = source.and_then(Contents::shape);
         let bytes = source.filter(|_| shape.is_some()).map_or(0, |source| source.bytes as u32);
@@ -169,11 +160,12 @@ impl<'a> Values<'a> {
                 .borrow_mut()
                 .insert(key.clone(), Owned { fingerprint, deadline, shape, bytes, epoch: writer.epoch });
         };
-        if let Some(owned) = owned.filter(|owned| source.is_some_and(|source| owned.is_current(source)))
+        if let Some(owned) =
+            owned.as_ref().filter(|owned| source.is_some_and(|source| owned.is_current(source)))
             && !is_thorough
             && !self.left_alone.borrow().contains_key(key)
         {
-            own(owned.fingerprint, owned.deadline);
+            own(owned.fingerprint.clone(), owned.deadline);
             return Ok(false);
         }
         let (target, _permit) = match source.is_some() || owned.is_some() {
@@ -185,7 +177,7 @@ impl<'a> Values<'a> {
         let may_replace = job.arguments.replace;
         let has_switched = self.has_switched;
         let now = Circumstances { epoch, now_ms: local_ms(), may_replace, has_switched };
-        let step = plan::step(source, &target, owned, now);
+        let step = plan::step(source, &target, owned.as_ref(), now);
         if step == Step::Replace {
             Box::pin(save::before_replacing(job, key, source, target.value())).await?;
         }
@@ -196,7 +188,7 @@ impl<'a> Values<'a> {
             }
             (Step::Stop, _) => drop(self.lost.borrow_mut().insert(key.clone())),
             (Step::Keep, Some(source)) => {
-                own(Some(source.fingerprint()), target.value().and_then(|target| target.deadline));
+                own(Some(source.fingerprint.clone()), target.value().and_then(|target| target.deadline));
                 return Ok(true);
             }
             (Step::Write | Step::Replace, Some(source)) => {
@@ -210,7 +202,7 @@ impl<'a> Values<'a> {
                 }
                 self.owned.borrow_mut().remove(key);
                 // Keys keep expiring after all applications have stopped, which must not delay the switch.
-                return Ok(owned.is_some_and(|owned| !ApproxTime::has_passed(owned.deadline, now.now_ms)));
+                return Ok(owned.is_some_and(|owned| !owned.may_have_expired(now.now_ms)));
             }
         }
         Ok(false)
@@ -230,13 +222,6 @@ impl<'a> Values<'a> {
             };
             let keys: BTreeSet<Key> = copied().step_by(step).cloned().collect();
             found.count = (copied().count() - keys.len()) as u64;
-            found.with_expiring_fields = self
-                .with_expiring_fields
-                .borrow()
-                .iter()
-                .filter(|key| owned.contains_key(key))
-                .cloned()
-                .collect();
             keys
         };
         check::values(self.job, &keys, &mut found).await?;

@@ -6,6 +6,7 @@
 pub(crate) mod check;
 pub(crate) mod contents;
 pub(crate) mod findings;
+mod fingerprint;
 pub(crate) mod mirror;
 mod plan;
 pub(crate) mod prune;

@@ -1,15 +1,16 @@
 //! What to do about one key, as a function of what both sides hold and what this run has written.
 
 use super::contents::{Contents, Found, Kind, QUEUE_KINDS};
+use super::fingerprint::Fingerprint;
 use crate::model::ApproxTime;
 use crate::plan::Conflict;
 use crate::source::Epoch;
 
 /// A value that this run has written, or has found equal on both sides.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Owned {
     /// `None` while a write is in flight, and after one that failed.
-    pub fingerprint: Option<u64>,
+    pub fingerprint: Option<Fingerprint>,
     pub deadline: Option<ApproxTime>,
     /// See [`Contents::shape`].
     pub shape: Option<(Kind, u32)>,
@@ -21,7 +22,13 @@ pub(super) struct Owned {
 
 impl Owned {
     pub fn is_current(&self, source: &Contents) -> bool {
-        self.fingerprint == Some(source.fingerprint()) && ApproxTime::agree(self.deadline, source.deadline)
+        self.fingerprint.as_ref().is_some_and(|it| source.matches(it))
+            && ApproxTime::agree(self.deadline, source.deadline)
+    }
+
+    pub fn may_have_expired(&self, now_ms: i64) -> bool {
+        ApproxTime::has_passed(self.deadline, now_ms)
+            || self.fingerprint.as_ref().is_some_and(|it| it.have_all_fields_expired(now_ms))
     }
 
     fn must_exist(&self) -> bool {
@@ -61,7 +68,7 @@ pub(super) enum Step {
 pub(super) fn step(
     source: Option<&Contents>,
     target: &Found,
-    owned: Option<Owned>,
+    owned: Option<&Owned>,
     now: Circumstances,
 ) -> Step {
     let Some(source) = source else {
@@ -97,8 +104,8 @@ pub(super) fn step(
     }
 }
 
-fn removal(owned: Owned, now: Circumstances) -> Step {
-    if ApproxTime::has_passed(owned.deadline, now.now_ms) {
+fn removal(owned: &Owned, now: Circumstances) -> Step {
+    if owned.may_have_expired(now.now_ms) {
         Step::Delete
     } else if owned.epoch.generation != now.epoch.generation {
         Step::Stop
@@ -140,23 +147,23 @@ mod tests {
     #[test]
     fn a_queue_that_was_emptied_at_the_target_is_not_copied_again() {
         let list = contents(Kind::List, "a b");
-        let fingerprint = Some(list.fingerprint());
+        let fingerprint = Some(list.fingerprint.clone());
         let owned = Owned { fingerprint, deadline: None, shape: None, bytes: 0, epoch: Epoch::default() };
         for (source, owned, expected) in [
-            (&list, Some(owned), Step::LeaveAlone(Conflict::Changed)),
-            (&list, Some(Owned { fingerprint: None, ..owned }), Step::Write),
+            (&list, Some(owned.clone()), Step::LeaveAlone(Conflict::Changed)),
+            (&list, Some(Owned { fingerprint: None, ..owned.clone() }), Step::Write),
             (&list, None, Step::Write),
-            (&set("a b"), Some(owned), Step::Write),
+            (&set("a b"), Some(owned.clone()), Step::Write),
         ] {
             let now = Circumstances::default();
-            assert_eq!(step(Some(source), &Found::Nothing, owned, now), expected);
+            assert_eq!(step(Some(source), &Found::Nothing, owned.as_ref(), now), expected);
         }
     }
 
     #[test]
     fn a_copy_follows_deletions_but_not_losses() {
         let owned = Owned {
-            fingerprint: Some(set("a b").fingerprint()),
+            fingerprint: Some(set("a b").fingerprint),
             deadline: None,
             shape: None,
             bytes: 0,
@@ -174,7 +181,7 @@ mod tests {
         ] {
             let now = Circumstances { epoch: Epoch { generation, key_losses }, ..Circumstances::default() };
             assert_eq!(
-                step(source.map(set).as_ref(), &Found::Value(set(target)), Some(owned), now),
+                step(source.map(set).as_ref(), &Found::Value(set(target)), Some(&owned), now),
                 expected
             );
         }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::bail;
 use tokio::time::sleep;
 
-use super::contents::Contents;
 use super::findings::ValueFindings;
 use super::read::Side;
 use super::save;
@@ -108,7 +107,9 @@ impl Pruning {
 
 /// Leaves out what is gone, and keys of other types.
 async fn fingerprints(job: &Job<'_>, keys: &BTreeSet<Key>) -> anyhow::Result<BTreeMap<Key, u64>> {
-    let read = async |key: &Key| Ok(Side::target(job).load(key).await?.0.value().map(Contents::fingerprint));
+    let read = async |key: &Key| {
+        Ok(Side::target(job).load(key).await?.0.value().map(|contents| contents.fingerprint.lasting))
+    };
     let results = job.each(keys, read).await?.into_iter();
     Ok(results.filter_map(|(key, fingerprint)| Some((key.clone(), fingerprint.ok()??))).collect())
 }

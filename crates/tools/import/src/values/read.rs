@@ -8,7 +8,8 @@ use rivermark_types::limits::COMMAND_BYTES_MAX;
 use tokio::sync::SemaphorePermit;
 
 use super::contents::{
-    Contents, Found, Kind, Member, PAGE_BYTES, PAGE_MEMBERS_MAX, SMALL_VALUE_BYTES, ensure_fits,
+    Contents, Found, Kind, Member, PAGE_BYTES, PAGE_MEMBERS_MAX, SMALL_VALUE_BYTES, add_deadlines,
+    ensure_fits,
 };
 use crate::fault::{Fault, Result, if_supported};
 use crate::job::Job;
@@ -47,26 +48,9 @@ impl<'a> Side<'a> {
 
     pub async fn load(self, key: &Key) -> Result<Loaded<'a>> {
         match self {
-            Self::Server(side) => side.load_with(key, async |_, _| Ok(())).await,
+            Self::Server(side) => side.load(key).await,
             Self::File(job, dump) => Box::pin(load_from_file(job, dump, key)).await,
         }
-    }
-
-    /// Also returns whether the value is a hash with fields that expire.
-    pub async fn load_and_inspect(self, key: &Key) -> Result<(Loaded<'a>, bool)> {
-        let side = match self {
-            Self::Server(side) => side,
-            Self::File(_, dump) => {
-                let expires = dump.value(key).is_some_and(|value| value.location.has_field_deadlines);
-                return Ok((self.load(key).await?, expires));
-            }
-        };
-        let mut expires = false;
-        let inspect = async |kind, page: &[Member]| {
-            expires = expires || (kind == Kind::Hash && side.has_expiring_field(key, page).await?);
-            Ok(())
-        };
-        Ok((side.load_with(key, inspect).await?, expires))
     }
 
     pub fn pages<'k>(self, key: &'k Key, kind: Kind) -> Result<Pages<'a, 'k>> {
@@ -92,7 +76,7 @@ async fn load_from_file<'a>(job: &'a Job<'a>, dump: &'a Dump, key: &Key) -> Resu
     while let Some(page) = pages.next().await? {
         contents.add(page);
     }
-    Ok((contents.complete().map_or(Found::Nothing, Found::Value), Some(permit)))
+    Ok((Found::at_source(contents), Some(permit)))
 }
 
 pub(crate) enum Pages<'a, 'k> {
@@ -115,12 +99,8 @@ impl Pages<'_, '_> {
 }
 
 impl<'a> ServerSide<'a> {
-    /// Also shows each page to `inspect`. A value of the source fails if the target could not take it.
-    async fn load_with(
-        self,
-        key: &Key,
-        mut inspect: impl AsyncFnMut(Kind, &[Member]) -> Result<()>,
-    ) -> Result<Loaded<'a>> {
+    /// A value of the source fails if the target could not take it.
+    async fn load(self, key: &Key) -> Result<Loaded<'a>> {
         let ([kind, time_to_live], now, size) = self.describe(key).await?;
         let name = text(kind)?;
         let time_to_live = integer(time_to_live)?;
@@ -147,10 +127,14 @@ impl<'a> ServerSide<'a> {
             pages.count = PAGE_MEMBERS_MAX;
         }
         while let Some(page) = pages.next().await? {
-            inspect(kind, &page).await?;
             contents.add(page);
         }
-        Ok((contents.complete().map_or(Found::Nothing, Found::Value), Some(permit)))
+        let found = if self.is_source {
+            Found::at_source(contents)
+        } else {
+            contents.complete().map_or(Found::Nothing, Found::Value)
+        };
+        Ok((found, Some(permit)))
     }
 
     /// The replies to TYPE and PTTL, their time, and the estimated size.
@@ -173,22 +157,28 @@ impl<'a> ServerSide<'a> {
         ServerPages { side: self, key, kind, cursor: Some(b"0".to_vec()), position: 0, count: 1 }
     }
 
-    /// Whether any of these fields expires, as fields can since Redis 7.4.
-    async fn has_expiring_field(self, key: &Key, fields: &[Member]) -> Result<bool> {
-        if fields.is_empty() || self.server.is_rivermark() || !self.server.has_field_deadlines.get() {
-            return Ok(false);
+    async fn with_deadlines(self, key: &Key, fields: Vec<Member>) -> Result<Vec<Member>> {
+        if fields.is_empty() || !self.server.may_have_field_deadlines() {
+            return Ok(fields);
         }
-        let mut command = key.command("HPTTL");
-        command.arg("FIELDS").arg(fields.len());
-        for field in fields {
-            command.arg(&field.name);
+        match self.server.query_timed(key, times_to_live(key, &fields)).await {
+            Ok((now, reply)) => add_deadlines(fields, now, reply),
+            Err(fault) if fault.is_about_command() => {
+                let _ = self.server.field_deadline_refusal.set(fault);
+                Ok(fields)
+            }
+            Err(fault) => Err(fault),
         }
-        let Some(reply) = if_supported(self.server.query(key, command).await)? else {
-            self.server.has_field_deadlines.set(false);
-            return Ok(false);
-        };
-        Ok(list(reply)?.into_iter().any(|time_to_live| integer(time_to_live).is_ok_and(|ms| ms >= 0)))
     }
+}
+
+pub(super) fn times_to_live(key: &Key, fields: &[Member]) -> Cmd {
+    let mut command = key.command("HPTTL");
+    command.arg("FIELDS").arg(fields.len());
+    for field in fields {
+        command.arg(&field.name);
+    }
+    command
 }
 
 pub(crate) struct ServerPages<'a, 'k> {
@@ -246,6 +236,8 @@ impl ServerPages<'_, '_> {
         }
         let fitting = (job.page_bytes() * page.len()).checked_div(size).unwrap_or(PAGE_MEMBERS_MAX);
         self.count = fitting.clamp(1, (4 * self.count).min(PAGE_MEMBERS_MAX));
+        let page =
+            if self.kind == Kind::Hash { self.side.with_deadlines(self.key, page).await? } else { page };
         self.cursor = next;
         self.position += page.len();
         Ok(Some(page))

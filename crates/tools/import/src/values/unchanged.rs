@@ -1,4 +1,4 @@
-//! Finds the small values that have not changed at the source, with two commands for each and many of them in a pipeline.
+//! Finds the small values that have not changed at the source, with two or three commands for each and many of them in a pipeline.
 //!
 //! In a pass, nearly all values are like that. Any other, and any that is in doubt, is left to the update of a single value.
 
@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use redis::{Cmd, Value};
 
-use super::contents::{Contents, Kind, Member};
+use super::contents::{Contents, Kind, Member, add_deadlines};
 use super::plan::Owned;
+use super::read::times_to_live;
 use crate::fault::{Fault, Result};
 use crate::job::Job;
 use crate::model::{ApproxTime, Key, bytes, integer, list, tuple};
@@ -25,7 +26,7 @@ pub(super) async fn find<'k>(
     source: &Server,
     values: &[(&'k Key, Owned)],
 ) -> Result<BTreeSet<&'k Key>> {
-    let compare = async |batch: &[(&'k Key, Owned)]| {
+    let compare = async |batch: &[&(&'k Key, Owned)]| {
         let size = batch.iter().map(|(_, owned)| owned.bytes as usize).sum();
         let _permit = job.reserve_entry_bytes(size).await;
         let requests = batch
@@ -33,19 +34,60 @@ pub(super) async fn find<'k>(
             .filter_map(|(key, owned)| Some((*key, [key.command("PTTL"), read_whole(key, owned.shape?)])));
         let (now, replies) = source.query_each(requests.collect()).await?;
         job.throttle(size).await;
-        let is_unchanged = |((key, owned), replies): (&(&'k Key, Owned), Option<[Value; 2]>)| {
-            let contents = parse(owned.shape?.0, now, replies?).ok()??;
-            owned.is_current(&contents).then_some(*key)
-        };
-        Ok::<_, Fault>(batch.iter().zip(replies).filter_map(is_unchanged).collect::<Vec<_>>())
+        let mut read = Vec::new();
+        for ((key, owned), replies) in batch.iter().zip(replies) {
+            if let (Some((kind, _)), Some(replies)) = (owned.shape, replies)
+                && let Ok(Some((contents, members))) = parse(kind, now, replies)
+            {
+                read.push(Read { key, owned, contents, members });
+            }
+        }
+        let read = with_field_deadlines(source, read).await?;
+        Ok::<_, Fault>(read.into_iter().filter_map(Read::unchanged_key).collect::<Vec<_>>())
     };
-    let small: Vec<_> = values.iter().copied().filter(|(_, owned)| owned.shape.is_some()).collect();
+    let small: Vec<_> = values.iter().filter(|(_, owned)| owned.shape.is_some()).collect();
     let found: Vec<_> = stream::iter(small.chunks(KEYS_PER_PIPELINE))
         .map(compare)
         .buffered(PIPELINES_AT_ONCE)
         .try_collect()
         .await?;
     Ok(found.into_iter().flatten().collect())
+}
+
+/// A value whose members are not yet added to its contents.
+struct Read<'k, 'o> {
+    key: &'k Key,
+    owned: &'o Owned,
+    contents: Contents,
+    members: Vec<Member>,
+}
+
+impl<'k> Read<'k, '_> {
+    fn unchanged_key(mut self) -> Option<&'k Key> {
+        self.contents.add(self.members);
+        self.owned.is_current(&self.contents.complete()?).then_some(self.key)
+    }
+}
+
+/// Leaves out the hashes whose deadlines are in doubt.
+async fn with_field_deadlines<'k, 'o>(source: &Server, read: Vec<Read<'k, 'o>>) -> Result<Vec<Read<'k, 'o>>> {
+    if !source.may_have_field_deadlines() {
+        return Ok(read);
+    }
+    let (hashes, mut known): (Vec<_>, Vec<_>) =
+        read.into_iter().partition(|it| it.contents.kind == Kind::Hash);
+    let requests = hashes.iter().map(|hash| (hash.key, [times_to_live(hash.key, &hash.members)]));
+    let (now, replies) = source.query_each(requests.collect()).await?;
+    for (hash, reply) in hashes.into_iter().zip(replies) {
+        if let Some([reply]) = reply
+            && let Ok(members) = add_deadlines(hash.members, now, reply)
+            && (now.uncertainty_ms <= DEADLINE_UNCERTAINTY_MS_MAX
+                || members.iter().all(|it| it.deadline.is_none()))
+        {
+            known.push(Read { members, ..hash });
+        }
+    }
+    Ok(known)
 }
 
 /// Asks for somewhat more than the value had. So one that has grown differs, and the reply stays small however much it has grown.
@@ -61,7 +103,11 @@ fn read_whole(key: &Key, (kind, length): (Kind, u32)) -> Cmd {
 }
 
 /// `None` unless the replies show the whole value and its deadline.
-fn parse(kind: Kind, now: ApproxTime, [time_to_live, reply]: [Value; 2]) -> Result<Option<Contents>> {
+fn parse(
+    kind: Kind,
+    now: ApproxTime,
+    [time_to_live, reply]: [Value; 2],
+) -> Result<Option<(Contents, Vec<Member>)>> {
     let deadline = match integer(time_to_live)? {
         -1 => None,
         ms @ 0.. if now.uncertainty_ms <= DEADLINE_UNCERTAINTY_MS_MAX => Some(now.plus(ms)),
@@ -78,7 +124,5 @@ fn parse(kind: Kind, now: ApproxTime, [time_to_live, reply]: [Value; 2]) -> Resu
             list(items)?
         }
     };
-    let mut contents = Contents::new(kind, deadline);
-    contents.add(Member::parse_all(kind, items, 0)?);
-    Ok(contents.complete())
+    Ok(Some((Contents::new(kind, deadline), Member::parse_all(kind, items, 0)?)))
 }

@@ -5,12 +5,14 @@
 //! is a list that did not just grow at its end: it is written again.
 
 use redis::Cmd;
+use rivermark_types::limits::FIELD_DEADLINE_MS_MAX;
 
 use super::contents::{Contents, Kind, Member, PAGE_BYTES, PAGE_MEMBERS_MAX};
+use super::fingerprint::Fingerprint;
 use super::read::Side;
-use crate::fault::Result;
+use crate::fault::{Fault, Result};
 use crate::job::Writer;
-use crate::model::Key;
+use crate::model::{ApproxTime, Key};
 use crate::transactions::count_within;
 
 /// Returns the fingerprint of what the target holds now, unless the source changed so that it is unknown.
@@ -18,12 +20,17 @@ pub(crate) async fn value(
     writer: &Writer<'_>,
     source: &Contents,
     target: Option<&Contents>,
-) -> Result<Option<u64>> {
+) -> Result<Option<Fingerprint>> {
+    if source.fingerprint.expiring.is_some() && !writer.job.target.may_have_field_deadlines() {
+        return Err(Fault::StreamRefused(
+            "its fields expire, but the target refuses HPTTL. Finish the target's upgrade, or allow the command, and start again".to_owned(),
+        ));
+    }
     let Some(members) = &source.members else { return Box::pin(large(writer, source, target)).await };
     // Without it, a collection that another client has just created would be merged with the copy.
     let delete = (source.kind != Kind::String).then(|| writer.key.command("DEL"));
     writer.apply(delete.into_iter().chain(add(writer, source, members)).collect()).await?;
-    Ok(Some(source.fingerprint()))
+    Ok(Some(source.fingerprint.clone()))
 }
 
 /// Whether a large copy can be updated without deleting it first.
@@ -31,7 +38,11 @@ pub(crate) fn keeps_members(source: &Contents, target: &Contents) -> bool {
     target.kind == source.kind && (source.kind != Kind::List || target.is_part_of(source))
 }
 
-async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>) -> Result<Option<u64>> {
+async fn large(
+    writer: &Writer<'_>,
+    source: &Contents,
+    target: Option<&Contents>,
+) -> Result<Option<Fingerprint>> {
     let job = writer.job;
     let key = writer.key;
     let kind = source.kind;
@@ -41,7 +52,12 @@ async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>
     let mut seen = Contents::new(kind, source.deadline);
     let mut pages = Side::source(job).pages(key, kind)?;
     while let Some(page) = pages.next().await? {
-        let is_missing = |member: &&Member| kept.is_none_or(|kept| !kept.has(member.hash));
+        let is_missing = |member: &&Member| {
+            kept.is_none_or(|kept| {
+                !kept.has(member.hash)
+                    || !ApproxTime::agree(kept.fingerprint.deadline_of(member.hash), member.deadline)
+            })
+        };
         let missing: Vec<Member> = page.iter().filter(is_missing).cloned().collect();
         for members in chunks(&missing) {
             writer.apply(delete.take().into_iter().chain(add(writer, source, members)).collect()).await?;
@@ -49,19 +65,19 @@ async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>
         seen.add(page);
     }
     let Some(seen) = seen.complete() else { return Ok(None) };
-    let Some(kept) = kept else { return Ok(Some(seen.fingerprint())) };
+    let Some(kept) = kept else { return Ok(Some(seen.fingerprint)) };
     if source.deadline.or(kept.deadline).is_some() {
         writer.apply(vec![expiry(writer, source).unwrap_or_else(|| key.command("PERSIST"))]).await?;
     }
     let removal = match kind {
-        _ if kept.is_part_of(&seen) => return Ok(Some(seen.fingerprint())),
+        _ if kept.is_part_of(&seen) => return Ok(Some(seen.fingerprint)),
         Kind::Hash => "HDEL",
         Kind::Set => "SREM",
         Kind::SortedSet => "ZREM",
         Kind::String | Kind::List => return Ok(None),
     };
     remove(writer, removal, kept, &seen).await?;
-    Ok(Some(seen.fingerprint()))
+    Ok(Some(seen.fingerprint))
 }
 
 /// Removes the members of `kept` that `source` lacks. They are listed first, because a removal shifts the ranks of later pages.
@@ -82,9 +98,16 @@ async fn remove(writer: &Writer<'_>, removal: &str, kept: &Contents, source: &Co
 fn add(writer: &Writer<'_>, source: &Contents, members: &[Member]) -> Vec<Cmd> {
     let mut command = addition(writer.key, source.kind, members);
     if source.kind == Kind::String {
-        return vec![command.arg(deadline_ms(writer, source).map(|ms| ("PXAT", ms))).take()];
+        return vec![command.arg(deadline_ms(writer, source.deadline).map(|ms| ("PXAT", ms))).take()];
     }
-    [command].into_iter().chain(expiry(writer, source)).collect()
+    let fields = members.iter().filter_map(|member| field_expiry(writer, member));
+    [command].into_iter().chain(fields).chain(expiry(writer, source)).collect()
+}
+
+fn field_expiry(writer: &Writer<'_>, field: &Member) -> Option<Cmd> {
+    // Valkey accepts later deadlines than Redis.
+    let ms = deadline_ms(writer, field.deadline)?.min(FIELD_DEADLINE_MS_MAX);
+    Some(writer.key.command("HPEXPIREAT").arg((ms, "FIELDS", 1)).arg(&field.name).take())
 }
 
 pub(super) fn addition(key: &Key, kind: Kind, members: &[Member]) -> Cmd {
@@ -110,12 +133,12 @@ fn with_members(key: &Key, words: &str, members: &[Member]) -> Cmd {
 }
 
 fn expiry(writer: &Writer<'_>, source: &Contents) -> Option<Cmd> {
-    Some(writer.key.command("PEXPIREAT").arg(deadline_ms(writer, source)?).take())
+    Some(writer.key.command("PEXPIREAT").arg(deadline_ms(writer, source.deadline)?).take())
 }
 
 /// On the target's clock.
-fn deadline_ms(writer: &Writer<'_>, source: &Contents) -> Option<i64> {
-    Some(source.deadline?.plus(writer.job.target.ahead_ms()).ms.max(1))
+fn deadline_ms(writer: &Writer<'_>, deadline: Option<ApproxTime>) -> Option<i64> {
+    Some(deadline?.plus(writer.job.target.ahead_ms()).ms.max(1))
 }
 
 /// Runs of members that fit a page. A larger member is alone in its run.

@@ -1,6 +1,6 @@
 //! One page of a value.
 
-use rivermark_types::{DatabaseIndex, StreamKey};
+use rivermark_types::{DatabaseIndex, StreamKey, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use super::KeyRow;
@@ -44,6 +44,9 @@ pub struct Member {
     /// In a sorted set. It is a string, because JSON has no infinity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub score: Option<String>,
+    /// For a field that expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
 }
 
 impl ValueRequest {
@@ -94,7 +97,8 @@ impl Peek<'_> {
             });
         }
         let bytes_max = request.bytes_max.unwrap_or(usize::MAX);
-        let mut all = view.members_from(request.offset);
+        let is_alive = |deadline: Option<UnixMillis>| deadline.is_none_or(|deadline| deadline > self.now);
+        let mut all = view.members_from(request.offset).filter(|member| is_alive(member.deadline));
         let mut members = Vec::new();
         let mut bytes = 0;
         while members.len() < request.limit
@@ -106,6 +110,7 @@ impl Peek<'_> {
                 value: clip(&next.value, bytes_max),
                 value_bytes: next.value.len() as u64,
                 score: next.score.map(|score| format!("{score:?}").trim_end_matches(".0").to_owned()),
+                ttl_ms: next.deadline.map(|deadline| deadline.since_ms(self.now)),
             };
             bytes += member.value.0.len() + member.field.as_ref().map_or(0, |field| field.0.len());
             members.push(member);

@@ -144,7 +144,10 @@ fn description(spec: &CommandSpec) -> Frame {
         KeySpec::Channels { last } => (1, last as i64, 1),
         KeySpec::Stored { is_counted } => (1, if is_counted { 1 } else { -1 }, 1),
         KeySpec::Pairs => (1, -1, 2),
-        KeySpec::None | KeySpec::Counted { .. } | KeySpec::Streams { .. } => (0, 0, 0),
+        KeySpec::StoredAfterOperator => (2, -1, 1),
+        KeySpec::None | KeySpec::Counted { .. } | KeySpec::CountedPairs | KeySpec::Streams { .. } => {
+            (0, 0, 0)
+        }
     };
     let categories = spec.categories.names().map(|name| Frame::Simple(format!("@{name}").into()));
     Frame::Array(vec![
@@ -165,9 +168,9 @@ fn description(spec: &CommandSpec) -> Frame {
 fn key_specifications(spec: &CommandSpec) -> Vec<Frame> {
     let by_index =
         |first, relative| (search("index", [("index", Frame::Integer(first))]), range(relative, 1, 0));
-    let counted = |at| {
-        let find =
-            [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)].map(|(name, it)| (name, Frame::Integer(it)));
+    let counted = |at, step| {
+        let find = [("keynumidx", 0), ("firstkey", 1), ("keystep", step)]
+            .map(|(name, it)| (name, Frame::Integer(it)));
         (by_index(at, 0).0, search("keynum", find))
     };
     let described = |access: &[&'static str], (begin, find): (Frame, Frame)| {
@@ -183,11 +186,16 @@ fn key_specifications(spec: &CommandSpec) -> Vec<Frame> {
             found
         }
         KeySpec::Channels { last } => vec![described(spec.key_access, by_index(1, last.min(0) as i64))],
-        KeySpec::Counted { count } => vec![described(spec.key_access, counted(as_integer(count)))],
+        KeySpec::Counted { count } => vec![described(spec.key_access, counted(as_integer(count), 1))],
         KeySpec::Stored { is_counted } => vec![
             described(spec.destination_access.unwrap_or_default(), by_index(1, 0)),
-            described(spec.key_access, if is_counted { counted(2) } else { by_index(2, -1) }),
+            described(spec.key_access, if is_counted { counted(2, 1) } else { by_index(2, -1) }),
         ],
+        KeySpec::StoredAfterOperator => vec![
+            described(spec.destination_access.unwrap_or_default(), by_index(2, 0)),
+            described(spec.key_access, by_index(3, -1)),
+        ],
+        KeySpec::CountedPairs => vec![described(spec.key_access, counted(1, 2))],
         KeySpec::Pairs => vec![described(spec.key_access, (by_index(1, 0).0, range(-1, 2, 0)))],
         KeySpec::Streams { from } => {
             let from = Frame::Integer(as_integer(from));

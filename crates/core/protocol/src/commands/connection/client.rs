@@ -7,8 +7,8 @@ use rivermark_types::parse_integer;
 use crate::commands::args::{Arguments, clipped};
 use crate::commands::block;
 use crate::commands::parsed::{
-    Block, ClientAttribute, ClientCommand, ClientFilter, ClientKind, ConnectionCommand, OptInTracking,
-    Parsed, Pause, PauseScope, ReplyMode, Switch, UnblockReason,
+    Block, ClientAttribute, ClientCommand, ClientFilter, ClientKind, ClientsCommand, ConnectionCommand,
+    OptInTracking, Parsed, Pause, PauseScope, ReplyMode, Switch, UnblockReason,
 };
 use crate::reply_error::ReplyError;
 
@@ -38,7 +38,7 @@ pub(crate) fn list(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     } else {
         arguments.end()?;
     }
-    client(ClientCommand::List(filter))
+    client(ClientCommand::Clients(ClientsCommand::List(filter)))
 }
 
 /// `CLIENT SETNAME name`
@@ -128,7 +128,8 @@ pub(crate) fn unblock(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError
         Some(_) => return Err(ReplyError::UnblockReason),
     };
     let id = parse_integer(id).ok_or(ReplyError::NotAnInteger)?;
-    client(ClientCommand::Unblock(ConnectionId::new(u64::try_from(id).unwrap_or(0)), reason))
+    let id = ConnectionId::new(u64::try_from(id).unwrap_or(0));
+    client(ClientCommand::Clients(ClientsCommand::Unblock(id, reason)))
 }
 
 /// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`. No key is ever tracked, so

@@ -4,15 +4,17 @@ use rivermark_types::ConnectionId;
 
 use super::client::kind;
 use crate::commands::args::Arguments;
-use crate::commands::parsed::{CallerPolicy, ClientCommand, ClientKill, ConnectionCommand, Parsed};
+use crate::commands::parsed::{
+    CallerPolicy, ClientCommand, ClientKill, ClientsCommand, ConnectionCommand, Parsed,
+};
 use crate::reply_error::ReplyError;
 
 pub(crate) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let command = match arguments.left() {
-        1 => ClientCommand::KillAddress(arguments.bytes()?),
-        _ => ClientCommand::Kill(filters(&mut arguments)?),
+        1 => ClientsCommand::KillAddress(arguments.bytes()?),
+        _ => ClientsCommand::Kill(filters(&mut arguments)?),
     };
-    Ok(Parsed::Connection(ConnectionCommand::Client(command)))
+    Ok(Parsed::Connection(ConnectionCommand::Client(ClientCommand::Clients(command))))
 }
 
 fn filters(arguments: &mut Arguments<'_>) -> Result<ClientKill, ReplyError> {

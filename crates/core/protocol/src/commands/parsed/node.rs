@@ -13,7 +13,7 @@ use rivermark_types::StreamKey;
 use rivermark_types::{ShardId, Stamp, UnixMillis};
 
 use super::script::ScriptCommand;
-use super::{AclCommand, Block, Topic};
+use super::{AclCommand, Block, ClientsCommand, Topic};
 
 /// A command for the node or the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +52,8 @@ pub enum NodeCommand {
     /// PUBLISH and SPUBLISH.
     Publish(Publish),
     PubSub(PubSubCommand),
+    /// What a node with `client-list-scope = "cluster"` makes of these commands.
+    Clients(ClientsCommand),
     Sentinel(SentinelCommand),
     Queue(QueueRequest),
     Limit(LimitCommand),

@@ -6,19 +6,49 @@
 pub(super) const ABSENT: &[(&[&str], &str)] = &[
     (
         &[
+            "sort", "sort_ro",
+        ],
+        "Their patterns read keys that no router can foresee. Use a sorted set.",
+    ),
+    (
+        &[
+            "lcs",
+        ],
+        "Its time grows with the product of two lengths, during which the shard's reads would wait.",
+    ),
+    (
+        &[
+            "blmovem", "lmovem",
+        ],
+        "LMOVE and BLMOVE move one item. For several, use a transaction or a script.",
+    ),
+    (
+        &[
+            "himport", "himport|discard", "himport|discardall", "himport|prepare", "himport|set",
+        ],
+        "They fill Redis's templates for hashes, which Rivermark does not have. A pipeline of HSET stores the same.",
+    ),
+    (
+        &[
+            "pfdebug", "pfselftest",
+        ],
+        "They test Redis's own implementation of HyperLogLogs.",
+    ),
+    (
+        &[
+            "geoadd", "geodist", "geohash", "geopos", "georadius", "georadius_ro", "georadiusbymember",
+            "georadiusbymember_ro", "geosearch", "geosearchstore",
+        ],
+        "There are no geographical indexes.",
+    ),
+    (
+        &[
             "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert",
             "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan", "arseek",
-            "arset", "bitop", "bitpos", "blmovem", "digest", "geoadd", "geodist", "geohash", "geopos",
-            "georadius", "georadius_ro", "georadiusbymember", "georadiusbymember_ro", "geosearch",
-            "geosearchstore", "hexpire", "hexpireat", "hexpiretime", "hgetdel", "hgetex", "himport",
-            "himport|discard", "himport|discardall", "himport|prepare", "himport|set", "hpersist", "hpexpire",
-            "hpexpireat", "hpexpiretime", "hpttl", "hsetex", "httl", "increx", "lcs", "lmovem", "msetex",
-            "pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest", "sdiffcard", "sort", "sort_ro",
-            "sunioncard", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks",
+            "arset", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks",
             "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
         ],
-        "Strings, hashes, sets, sorted sets and lists have [the commands of Redis 7.2](../programming/values.md), except LCS and SORT. \
-         Fields do not expire, and there are no arrays, geographical indexes, HyperLogLogs or vector sets.",
+        "There are no arrays or vector sets.",
     ),
     (
         &[

@@ -3,7 +3,6 @@
 //! without deciding which.
 
 const OWN: &str = "This command is Rivermark's own. Redis does not have it.";
-const NO_DIGESTS: &str = "IFDEQ and IFDNE are refused.";
 const ARGUMENTS_FIRST: &str = "Arguments are checked before the key is looked up.";
 const SCRIPTS: &str =
     "Has limits, and needs its keys on one shard: see [scripts](../programming/scripts.md).";
@@ -102,8 +101,17 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "A block that a trim has emptied is removed, so later trims with `~` can stop at different entries than in Redis.",
     ),
     // Keys, and their memory.
-    ("delex", NO_DIGESTS),
-    ("set", NO_DIGESTS),
+    (
+        "hexpire",
+        "At a memory limit, it is refused unless it has XX or GT, or deletes at once: a first deadline takes memory.",
+    ),
+    ("hexpireat", "Like HEXPIRE."),
+    ("hpexpire", "Like HEXPIRE."),
+    ("hpexpireat", "Like HEXPIRE."),
+    ("hgetex", "At a memory limit, it is refused if it has a time."),
+    ("msetex", "Needs its keys on one shard."),
+    ("pfcount", "Is a read: it does not store the count in the string."),
+    ("sunioncard", "Counts exactly, also with APPROX."),
     ("mget", "Keys on several shards are read shard by shard."),
     ("hscan", ARGUMENTS_FIRST),
     ("sscan", ARGUMENTS_FIRST),
@@ -176,8 +184,8 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("renamenx", "Like RENAME."),
     (
         "restore",
-        "Accepts what was dumped here, and streams and values that were dumped by Redis 5.0 or later, or by Valkey. Hashes \
-         whose fields expire are refused. IDLETIME and FREQ are checked, because tools that copy keys send them, but they have no \
+        "Accepts what was dumped here, and streams and values that were dumped by Redis 5.0 or later, or by Valkey. \
+         IDLETIME and FREQ are checked, because tools that copy keys send them, but they have no \
          effect: nothing is evicted here.",
     ),
     ("restore-asking", "Like RESTORE."),
@@ -195,10 +203,13 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "Refused: keys are not tracked. A MULTI directly after it is aborted, so that no client caches its replies.",
     ),
     ("client|info", "Like CLIENT LIST."),
-    ("client|kill", "Closes only connections of this node. They have the type `normal` or `pubsub`."),
+    (
+        "client|kill",
+        "Covers this node, or with `client-list-scope` the cluster. Connections have the type `normal` or `pubsub`.",
+    ),
     (
         "client|list",
-        "Lists only connections of this node. `argv-mem`, `rbs`, `rbp` and `io-thread` are missing, because \
+        "Covers this node, or with `client-list-scope` the cluster. `argv-mem`, `rbs`, `rbp` and `io-thread` are missing, because \
          there are no such statistics.",
     ),
     (
@@ -211,7 +222,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("client|pause", "Pauses only the clients of this node."),
     ("client|tracking", "ON is accepted only with OPTIN, and without REDIRECT: keys are not tracked."),
-    ("client|unblock", "Finds only connections of this node."),
+    ("client|unblock", "Covers this node, or with `client-list-scope` the cluster."),
     (
         "exec",
         "Over several shards it is all or nothing, but others may see one shard's part before another's; with WATCH \

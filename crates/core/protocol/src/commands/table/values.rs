@@ -9,7 +9,8 @@ use rivermark_commands::value::ValueType;
 use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, KeySpec, Parse};
 use crate::commands::values::positional::Positional;
 use crate::commands::values::{
-    bits, combinations, hashes, lists, pops, read, sets, sorted_sets, strings, write,
+    bits, combinations, field_expiry, hashes, hyperloglogs, increx, lists, pops, read, sets, sorted_sets,
+    strings, write,
 };
 
 const READ: CommandFlags = CommandFlags::READONLY;
@@ -50,6 +51,7 @@ type Kind = (CommandGroup, AclCategories);
 
 const STRING: Kind = (CommandGroup::Value(ValueType::String), AclCategories::STRING);
 const BITMAP: Kind = (CommandGroup::Bitmap, AclCategories::BITMAP);
+const HYPERLOGLOG: Kind = (CommandGroup::HyperLogLog, AclCategories::HYPERLOGLOG);
 const HASH: Kind = (CommandGroup::Value(ValueType::Hash), AclCategories::HASH);
 const SET: Kind = (CommandGroup::Value(ValueType::Set), AclCategories::SET);
 const SORTED_SET: Kind = (CommandGroup::Value(ValueType::SortedSet), AclCategories::SORTED_SET);
@@ -132,6 +134,29 @@ const OTHERS: &[CommandSpec] = &[
     row(STRING, "msetnx", -3, GROWS, &["OW", "insert"], strings::set_many)
         .key_spec(KeySpec::Pairs, &["OW", "insert"])
         .doc("1.0.1", KEYS, "Sets several strings unless any of the keys exists."),
+    row(STRING, "msetex", -4, GROWS.with(MOVABLE), REPLACES, strings::set_many_expiring)
+        .key_spec(KeySpec::CountedPairs, REPLACES)
+        .doc("8.4.0", KEYS, "Sets several strings, optionally with a condition and a time to live."),
+    row(BITMAP, "bitop", -4, GROWS, READS, bits::combine)
+        .key_spec(KeySpec::StoredAfterOperator, READS).destination(REPLACES)
+        .doc("2.6.0", BYTES, "Stores a bitwise combination of strings."),
+    row(HYPERLOGLOG, "pfcount", -2, READ, &["RW", "access"], hyperloglogs::count).keys(1, -1, &["RW", "access"])
+        .doc("2.8.9", KEYS, "Estimates how many different elements some HyperLogLogs have got."),
+    row(HYPERLOGLOG, "pfmerge", -2, GROWS, READS, hyperloglogs::merge)
+        .key_spec(KeySpec::Stored { is_counted: false }, READS).destination(&["RW", "access", "insert"])
+        .doc("2.8.9", KEYS, "Adds the elements of some HyperLogLogs to another."),
+    row(HASH, "hpexpire", -6, FAST_WRITE, UPDATES, field_expiry::expire)
+        .doc("7.4.0", EACH, "Lets fields expire after some milliseconds."),
+    row(HASH, "hexpireat", -6, FAST_WRITE, UPDATES, field_expiry::expire)
+        .doc("7.4.0", EACH, "Lets fields expire at a Unix time in seconds."),
+    row(HASH, "hpexpireat", -6, FAST_WRITE, UPDATES, field_expiry::expire)
+        .doc("7.4.0", EACH, "Lets fields expire at a Unix time in milliseconds."),
+    row(HASH, "hpttl", -5, FAST_READ, READS, field_expiry::time_to_live).tips(NONDETERMINISTIC)
+        .doc("7.4.0", EACH, "Returns the time to live of fields in milliseconds."),
+    row(HASH, "hexpiretime", -5, FAST_READ, READS, field_expiry::time_to_live)
+        .doc("7.4.0", EACH, "Returns when fields expire, in Unix seconds."),
+    row(HASH, "hpexpiretime", -5, FAST_READ, READS, field_expiry::time_to_live)
+        .doc("7.4.0", EACH, "Returns when fields expire, in Unix milliseconds."),
     row(HASH, "hmset", -4, FAST_GROWS, UPDATES, hashes::set)
         .doc("2.0.0", EACH, "Sets fields."),
     row(HASH, "hlen", 2, FAST_READ, COUNTS, hashes::length)
@@ -207,6 +232,12 @@ const OTHERS: &[CommandSpec] = &[
     row(SET, "sintercard", -3, READ.with(MOVABLE), READS, combinations::count)
         .key_spec(KeySpec::Counted { count: 1 }, READS)
         .doc("7.0.0", COMBINED, "Counts the intersection."),
+    row(SET, "sunioncard", -3, READ.with(MOVABLE), READS, combinations::count)
+        .key_spec(KeySpec::Counted { count: 1 }, READS)
+        .doc("8.10.0", COMBINED, "Counts the union."),
+    row(SET, "sdiffcard", -3, READ.with(MOVABLE), READS, combinations::count)
+        .key_spec(KeySpec::Counted { count: 1 }, READS)
+        .doc("8.10.0", COMBINED, "Counts the members that only the first key has."),
     row(SET, "sunionstore", -3, GROWS, READS, combinations::store)
         .key_spec(KeySpec::Stored { is_counted: false }, READS).destination(REPLACES)
         .doc("1.0.0", COMBINED, "Stores the union."),

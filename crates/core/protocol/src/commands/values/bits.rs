@@ -1,11 +1,11 @@
 //! The commands on the bits of a string.
 
-use rivermark_commands::command::{StringWrite, ValueWrite};
+use rivermark_commands::command::{MultiKeyWrite, StringWrite, ValueWrite};
 use rivermark_commands::query::{StringRead, ValueRead};
-use rivermark_commands::value::{BitAction, BitField, IndexRange, Overflow};
+use rivermark_commands::value::{BitAction, BitField, BitOperator, BitSearch, IndexRange, Overflow};
 use rivermark_types::parse_integer;
 
-use super::{Parsing, index_range, read, write};
+use super::{Parsing, index_range, multi_key, read, write};
 use crate::ReplyError;
 use crate::commands::args::Arguments;
 
@@ -32,6 +32,47 @@ pub(crate) fn count(arguments: Arguments<'_>) -> Parsing {
         let is_in_bits = it.left() > 0 && it.choice(&[("BYTE", false), ("BIT", true)])?;
         Ok(ValueRead::Substring(StringRead::BitCount(range, is_in_bits)))
     })
+}
+
+/// `BITPOS key bit [start [end [BYTE | BIT]]]`
+pub(crate) fn position(arguments: Arguments<'_>) -> Parsing {
+    read(arguments, |it| {
+        let bit = match it.integer()? {
+            bit @ (0 | 1) => bit == 1,
+            _ => return Err(ReplyError::InvalidBitArgument),
+        };
+        if it.left() > 3 {
+            return Err(ReplyError::Syntax);
+        }
+        let start = if it.left() > 0 { it.integer()? } else { 0 };
+        let stop = if it.left() > 0 { Some(it.integer()?) } else { None };
+        let is_in_bits = it.left() > 0 && it.choice(&[("BYTE", false), ("BIT", true)])?;
+        Ok(ValueRead::Substring(StringRead::BitPosition(BitSearch { bit, start, stop, is_in_bits })))
+    })
+}
+
+/// `BITOP operator destination key [key ...]`
+pub(crate) fn combine(mut arguments: Arguments<'_>) -> Parsing {
+    use BitOperator::{And, FirstAndOther, Not, One, OnlyFirst, OnlyOthers, Or, Xor};
+    let name = arguments.peek().unwrap_or_default().to_ascii_uppercase();
+    let operator = arguments.choice(&[
+        ("AND", And),
+        ("OR", Or),
+        ("XOR", Xor),
+        ("NOT", Not),
+        ("DIFF", OnlyFirst),
+        ("DIFF1", OnlyOthers),
+        ("ANDOR", FirstAndOther),
+        ("ONE", One),
+    ])?;
+    let to = arguments.key()?;
+    match (operator, arguments.keys()?) {
+        (Not, from) if from.len() != 1 => Err(ReplyError::NotNeedsOneSource),
+        (OnlyFirst | OnlyOthers | FirstAndOther, from) if from.len() < 2 => {
+            Err(ReplyError::NeedsTwoSources(name.into()))
+        }
+        (_, from) => Ok(multi_key(MultiKeyWrite::StoreBits { operator, to, from })),
+    }
 }
 
 /// BITFIELD and BITFIELD_RO. Either is a query if it has only GETs.

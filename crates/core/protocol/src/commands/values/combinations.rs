@@ -24,12 +24,18 @@ pub(crate) fn members(mut arguments: Arguments<'_>) -> Parsing {
     Ok(Parsed::Query(Query::Combine(Box::new(combination), reply)))
 }
 
-/// `SINTERCARD | ZINTERCARD numkeys key [key ...] [LIMIT limit]`
+/// `SINTERCARD | SDIFFCARD | SUNIONCARD | ZINTERCARD numkeys key [key ...] [LIMIT limit]`
+///
+/// SUNIONCARD also takes APPROX, for which the exact count will do.
 pub(crate) fn count(mut arguments: Arguments<'_>) -> Parsing {
     let combination = sources(&mut arguments)?;
     let mut max = u64::MAX;
-    while arguments.option("LIMIT", 1) {
-        max = limit(&mut arguments, "LIMIT")?;
+    loop {
+        if arguments.option("LIMIT", 1) {
+            max = limit(&mut arguments, "LIMIT")?;
+        } else if combination.operator != SetOperator::Union || !arguments.option("APPROX", 0) {
+            break;
+        }
     }
     arguments.end()?;
     Ok(Parsed::Query(Query::Combine(Box::new(combination), CombinationReply::Count { limit: max })))
@@ -70,7 +76,7 @@ fn keys(arguments: &mut Arguments<'_>, kind: ValueType) -> Parsing<Vec<StreamKey
             return Err(ReplyError::InputKeyMissing(arguments.command().into()));
         }
         arguments.some_keys(count as usize).map_err(|_| ReplyError::Syntax)
-    } else if arguments.command() == "sintercard" {
+    } else if arguments.command().ends_with("card") {
         let count = arguments.at_least(1, ReplyError::NotAboveZero("numkeys".into()))?;
         arguments.some_keys(count as usize).map_err(|_| ReplyError::KeyCountTooLarge)
     } else {

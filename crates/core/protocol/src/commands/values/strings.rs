@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rivermark_commands::Query;
 use rivermark_commands::command::{
-    Comparison, Deadline, MultiKeyWrite, SetCondition, SetExpiry, SetReply, SetString, StringWrite,
+    Comparison, Deadline, Existing, MultiKeyWrite, SetCondition, SetExpiry, SetReply, SetString, StringWrite,
     ValueWrite,
 };
 use rivermark_commands::query::{StringRead, ValueRead};
@@ -16,7 +16,7 @@ use crate::reply_error::ReplyError;
 
 /// The options of SET about expiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Expiry {
+pub(super) enum Expiry {
     Seconds,
     Millis,
     AtSeconds,
@@ -28,7 +28,7 @@ fn write(arguments: Arguments<'_>, rest: impl FnOnce(&mut Arguments<'_>) -> Pars
     super::write(arguments, |arguments| rest(arguments).map(ValueWrite::String))
 }
 
-/// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
+/// `SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
 ///
 /// As in Redis, an option may be repeated, and the last one counts.
 pub(crate) fn set(arguments: Arguments<'_>) -> Parsing {
@@ -44,12 +44,7 @@ pub(crate) fn set(arguments: Arguments<'_>) -> Parsing {
                 }
                 set.condition = condition;
             } else {
-                let option =
-                    expiry_option(arguments).filter(|new| expiry.as_ref().is_none_or(|(old, _)| old == new));
-                let option = option.ok_or(ReplyError::Syntax)?;
-                // The time is checked after all options, as in Redis.
-                expiry = Some((option, arguments.clone()));
-                (option != Expiry::Keep).then(|| arguments.take());
+                expiry = Some(repeatable_expiry(arguments, expiry)?);
             }
         }
         if let Some((option, mut at)) = expiry {
@@ -86,7 +81,7 @@ pub(crate) fn get_many(mut arguments: Arguments<'_>) -> Parsing {
     Ok(Parsed::Query(Query::Strings(arguments.keys()?)))
 }
 
-/// `DELEX key [IFEQ value | IFNE value]`
+/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`
 pub(crate) fn delete_if(arguments: Arguments<'_>) -> Parsing {
     match arguments.left() {
         1 => crate::commands::keys::delete(arguments),
@@ -141,6 +136,28 @@ pub(crate) fn set_many(mut arguments: Arguments<'_>) -> Parsing {
     Ok(multi_key(write(pairs)))
 }
 
+/// `MSETEX numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
+pub(crate) fn set_many_expiring(mut arguments: Arguments<'_>) -> Parsing {
+    let count = arguments.at_least(1, ReplyError::InvalidPairCount)?;
+    if count > arguments.left() as u64 / 2 {
+        return Err(ReplyError::PairsMissing);
+    }
+    let pairs = (0..count).map(|_| Ok((arguments.key()?, arguments.bytes()?))).collect::<Parsing<_>>()?;
+    let mut condition = Existing::Any;
+    let mut expiry = None;
+    while arguments.left() > 0 {
+        if condition != Existing::All && arguments.option("NX", 0) {
+            condition = Existing::None;
+        } else if condition != Existing::None && arguments.option("XX", 0) {
+            condition = Existing::All;
+        } else {
+            expiry = Some(repeatable_expiry(&mut arguments, expiry)?);
+        }
+    }
+    let expiry = expiry.map_or(Ok(SetExpiry::Never), |(option, mut at)| time(&mut at, option))?;
+    Ok(multi_key(MultiKeyWrite::SetExpiringStrings { pairs, condition, expiry }))
+}
+
 pub(crate) fn set_range(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| {
         let offset = it.integer()?.try_into().map_err(|_| ReplyError::OffsetOutOfRange)?;
@@ -184,14 +201,30 @@ fn comparison(arguments: &mut Arguments<'_>) -> Parsing<Option<Comparison>> {
         arguments.bytes().map(Comparison::Equal).map(Some)
     } else if arguments.option("IFNE", 1) {
         arguments.bytes().map(Comparison::NotEqual).map(Some)
-    } else if ["IFDEQ", "IFDNE"].iter().any(|word| arguments.option(word, 1)) {
-        Err(ReplyError::DigestUnsupported)
+    } else if arguments.option("IFDEQ", 1) {
+        arguments.bytes().map(Comparison::DigestEqual).map(Some)
+    } else if arguments.option("IFDNE", 1) {
+        arguments.bytes().map(Comparison::DigestNotEqual).map(Some)
     } else {
         Ok(None)
     }
 }
 
-fn expiry_option(arguments: &mut Arguments<'_>) -> Option<Expiry> {
+/// Takes an option that may only repeat the `earlier` one. Returns it with its operand, which Redis checks after all options.
+fn repeatable_expiry<'a>(
+    arguments: &mut Arguments<'a>,
+    earlier: Option<(Expiry, Arguments<'a>)>,
+) -> Parsing<(Expiry, Arguments<'a>)> {
+    let option = expiry_option(arguments).filter(|new| earlier.is_none_or(|(old, _)| old == *new));
+    let option = option.ok_or(ReplyError::Syntax)?;
+    let operand = arguments.clone();
+    if option != Expiry::Keep {
+        arguments.take();
+    }
+    Ok((option, operand))
+}
+
+pub(super) fn expiry_option(arguments: &mut Arguments<'_>) -> Option<Expiry> {
     use Expiry::{AtMillis, AtSeconds, Keep, Millis, Seconds};
     let options =
         [("EX", Seconds), ("PX", Millis), ("EXAT", AtSeconds), ("PXAT", AtMillis), ("KEEPTTL", Keep)];
@@ -200,7 +233,7 @@ fn expiry_option(arguments: &mut Arguments<'_>) -> Option<Expiry> {
     found.map(|(_, option)| option)
 }
 
-fn time(arguments: &mut Arguments<'_>, option: Expiry) -> Parsing<SetExpiry> {
+pub(super) fn time(arguments: &mut Arguments<'_>, option: Expiry) -> Parsing<SetExpiry> {
     let (unit_ms, is_relative) = match option {
         Expiry::Keep => return Ok(SetExpiry::Keep),
         Expiry::Seconds => (1000, true),

@@ -75,6 +75,12 @@ impl Shift {
             self.time(&mut deadline);
             change.keyspace.set_deadline(&key, Some(deadline));
         }
+        let hashes: Vec<_> = change.keyspace.values().field_deadlines().map(|(_, key)| key.clone()).collect();
+        for key in hashes {
+            change
+                .keyspace
+                .change_value(&key, |hash| (hash.change_field_deadlines(|time| self.time(time)), true));
+        }
         let streams: Vec<StreamKey> = change.keyspace.iter().map(|(key, _)| key.clone()).collect();
         for key in streams {
             let mut stream = change.keyspace.get_mut(&key).expect("it was just listed");

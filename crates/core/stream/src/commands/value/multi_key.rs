@@ -1,12 +1,15 @@
 //! The commands that concern the values of several keys. Each checks all its keys before it changes any.
 
 use bytes::Bytes;
-use rivermark_commands::command::{ListWrite, MultiKeyWrite, Pop, SetWrite, SortedSetWrite, ValueWrite};
+use rivermark_commands::command::{
+    Existing, ListWrite, MultiKeyWrite, Pop, SetWrite, SortedSetWrite, ValueWrite,
+};
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::{ListRead, SetRead, ValueQuery, ValueRead};
 use rivermark_commands::value::{End, ValueOutcome, ValueType};
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 use rivermark_types::StreamKey;
+use rivermark_types::limits::STRING_BYTES_MAX;
 
 use super::{change_collection, has_dead_letters, string};
 use crate::commands::{Change, keys, rename};
@@ -14,9 +17,10 @@ use crate::keyspace::flows::LengthChange;
 use crate::needs::access::Accesses;
 use crate::queries;
 use crate::queries::integer;
+use crate::sizes::steps_of_bytes;
 use crate::stream::entries::Span;
-use crate::value::Value;
 use crate::value::collection::Collection;
+use crate::value::{Value, hyperloglog, substring};
 use crate::view::View;
 
 pub(in crate::commands) fn apply(change: &mut Change<'_>, write: &MultiKeyWrite) -> BlobResult<Outcome> {
@@ -30,6 +34,11 @@ pub(in crate::commands) fn apply(change: &mut Change<'_>, write: &MultiKeyWrite)
 
 pub(in crate::commands) fn steps(view: &View<'_>, write: &MultiKeyWrite) -> u64 {
     let visited_max = match write {
+        MultiKeyWrite::MergeDistinct { from, .. } => return (from.len() as u64 + 2) * hyperloglog::STEPS,
+        MultiKeyWrite::StoreBits { from, .. } => {
+            let longest = from.iter().filter_map(|key| view.value(key)?.as_string()).map(<[u8]>::len).max();
+            return from.len() as u64 * (1 + steps_of_bytes(longest.unwrap_or(0)));
+        }
         MultiKeyWrite::StoreCombination { .. } | MultiKeyWrite::StoreRange { .. } => u64::MAX,
         MultiKeyWrite::Pop(pop) => pop.count.unwrap_or(1),
         _ => 1,
@@ -50,7 +59,12 @@ pub(in crate::commands) fn access<'a>(accesses: &mut Accesses<'a>, write: &'a Mu
 fn replaced_keys(write: &MultiKeyWrite) -> Vec<&StreamKey> {
     match write {
         MultiKeyWrite::SetStrings(_) => write.keys().collect(),
-        MultiKeyWrite::StoreCombination { to, .. } | MultiKeyWrite::StoreRange { to, .. } => vec![to],
+        MultiKeyWrite::SetExpiringStrings { condition, .. } if *condition != Existing::None => {
+            write.keys().collect()
+        }
+        MultiKeyWrite::StoreCombination { to, .. }
+        | MultiKeyWrite::StoreRange { to, .. }
+        | MultiKeyWrite::StoreBits { to, .. } => vec![to],
         _ => Vec::new(),
     }
 }
@@ -65,6 +79,31 @@ fn execute(change: &mut Change<'_>, write: &MultiKeyWrite) -> Result<Outcome, Re
                 string::store(change, key, text, None);
             }
             Ok(if matches!(write, MultiKeyWrite::SetStrings(_)) { Outcome::Done } else { integer(1) })
+        }
+        MultiKeyWrite::SetExpiringStrings { pairs, condition, expiry } => {
+            let is_set = condition.holds(write.keys().map(|key| change.keyspace.contains(key)));
+            for (key, text) in pairs.iter().filter(|_| is_set) {
+                string::store(change, key, text, string::new_deadline(change, key, *expiry));
+            }
+            Ok(integer(is_set.into()))
+        }
+        MultiKeyWrite::MergeDistinct { to, from } => {
+            let sources: Vec<_> = strings(change, from)?.into_iter().flatten().collect();
+            let merged = hyperloglog::merge(string::get(change, to)?, &sources)?;
+            string::store(change, to, &merged, string::deadline(change, to));
+            Ok(Outcome::Done)
+        }
+        MultiKeyWrite::StoreBits { operator, to, from } => {
+            let sources: Vec<_> = strings(change, from)?.into_iter().map(Option::unwrap_or_default).collect();
+            let text = substring::combine_bits(*operator, &sources);
+            if text.is_empty() {
+                keys::remove(change, to);
+            } else if text.len() > STRING_BYTES_MAX.saturating_sub(to.name().len()) {
+                return Err(Rejection::StringTooLong);
+            } else {
+                string::store(change, to, &text, None);
+            }
+            Ok(integer(text.len() as u64))
         }
         MultiKeyWrite::Pop(arguments) => pop(change, arguments),
         MultiKeyWrite::MoveItem { from, to, from_end, to_end } => {
@@ -158,6 +197,10 @@ fn move_member(
         change_collection(change, to, &ValueWrite::Set(SetWrite::Add(vec![member.clone()])))?;
     }
     Ok(found)
+}
+
+fn strings<'a>(change: &'a Change<'_>, keys: &[StreamKey]) -> Result<Vec<Option<&'a [u8]>>, Rejection> {
+    keys.iter().map(|key| string::get(change, key)).collect()
 }
 
 fn store(change: &mut Change<'_>, key: &StreamKey, value: Value) -> Outcome {

@@ -1,20 +1,22 @@
 //! The commands that change a string.
 
+use bytes::Bytes;
 use rivermark_commands::command::{Comparison, SetCondition, SetExpiry, SetReply, SetString, StringWrite};
 use rivermark_commands::value::{BitField, ValueOutcome};
 use rivermark_commands::{Outcome, Rejection, dispatch, operations};
 use rivermark_types::limits::STRING_BYTES_MAX;
 use rivermark_types::{StreamKey, UnixMillis};
 
+use super::bounded_increment;
 use crate::commands::Change;
 use crate::commands::keys::remove;
 use crate::keyspace::object::ObjectRef;
 use crate::value::member::{Item, incremented};
 use crate::value::reply::{Answer, bulk_or_nil};
-use crate::value::{Value, float, substring};
+use crate::value::{Value, float, hyperloglog, substring};
 
 /// The key that a write concerns, within the change that applies the write.
-type Target<'a, 'b> = (&'a mut Change<'b>, &'a StreamKey);
+pub(super) type Target<'a, 'b> = (&'a mut Change<'b>, &'a StreamKey);
 
 pub(super) fn apply(change: &mut Change<'_>, key: &StreamKey, write: &StringWrite) -> Answer {
     operations!(StringWrite => dispatch!(write, (change, key)))
@@ -39,13 +41,21 @@ pub(super) fn deadline(change: &Change<'_>, key: &StreamKey) -> Option<UnixMilli
     change.keyspace.object(key)?.deadline()
 }
 
+pub(super) fn new_deadline(change: &Change<'_>, key: &StreamKey, expiry: SetExpiry) -> Option<UnixMillis> {
+    match expiry {
+        SetExpiry::Never => None,
+        SetExpiry::Keep => deadline(change, key),
+        SetExpiry::At(deadline) => Some(deadline.time(change.stamp)),
+    }
+}
+
 fn set((change, key): Target<'_, '_>, arguments: &SetString) -> Answer {
     let SetString { text, condition, expiry, reply } = arguments;
     let is_set = match condition {
         SetCondition::Always => true,
         SetCondition::IfMissing => !change.keyspace.contains(key),
         SetCondition::IfExists => change.keyspace.contains(key),
-        SetCondition::If(comparison) => holds(comparison, get(change, key)?),
+        SetCondition::If(comparison) => holds(comparison, get(change, key)?)?,
     };
     let outcome = match reply {
         SetReply::Previous => current(change, key)?,
@@ -54,12 +64,7 @@ fn set((change, key): Target<'_, '_>, arguments: &SetString) -> Answer {
         SetReply::Status => Outcome::Nil,
     };
     if is_set {
-        let deadline = match expiry {
-            SetExpiry::Never => None,
-            SetExpiry::Keep => deadline(change, key),
-            SetExpiry::At(deadline) => Some(deadline.time(change.stamp)),
-        };
-        store(change, key, text, deadline);
+        store(change, key, text, new_deadline(change, key, *expiry));
     }
     Ok(outcome)
 }
@@ -85,7 +90,7 @@ fn take((change, key): Target<'_, '_>) -> Answer {
 
 fn delete_if((change, key): Target<'_, '_>, comparison: &Comparison) -> Answer {
     let current = get(change, key).map_err(|_| Rejection::ComparedNoString)?;
-    Ok(Outcome::Integer((holds(comparison, current) && remove(change, key)).into()))
+    Ok(Outcome::Integer((holds(comparison, current)? && remove(change, key)).into()))
 }
 
 fn increment((change, key): Target<'_, '_>, &by: &i64) -> Answer {
@@ -128,6 +133,21 @@ fn set_bit_fields((change, key): Target<'_, '_>, fields: &[BitField]) -> Answer 
     })
 }
 
+fn add_distinct((change, key): Target<'_, '_>, elements: &[Bytes]) -> Answer {
+    let Some(addition) = hyperloglog::add(get(change, key)?, elements)? else {
+        return Ok(Outcome::Integer(0));
+    };
+    match addition {
+        hyperloglog::Addition::Replace(text) => store(change, key, &text, deadline(change, key)),
+        hyperloglog::Addition::InPlace(raised) => {
+            change
+                .keyspace
+                .change_value(key, |value| (value.edit_string(0, |text| raised.apply(text)), true));
+        }
+    }
+    Ok(Outcome::Integer(1))
+}
+
 /// What GET would reply.
 fn current(change: &Change<'_>, key: &StreamKey) -> Answer {
     let Some(object) = change.keyspace.object(key) else { return Ok(Outcome::Nil) };
@@ -163,10 +183,16 @@ fn edit(
     Ok(outcome.expect("the string exists"))
 }
 
-fn holds(comparison: &Comparison, current: Option<&[u8]>) -> bool {
+fn holds(comparison: &Comparison, current: Option<&[u8]>) -> Result<bool, Rejection> {
     let equals = |text: &[u8]| current.is_some_and(|current| current[..] == *text);
-    match comparison {
+    let has_digest = |digest: &[u8]| match current.map(substring::digest) {
+        Some(own) if own.len() != digest.len() => Err(Rejection::InvalidDigest),
+        own => Ok(own.is_some_and(|own| own.as_bytes().eq_ignore_ascii_case(digest))),
+    };
+    Ok(match comparison {
         Comparison::Equal(text) => equals(text),
         Comparison::NotEqual(text) => !equals(text),
-    }
+        Comparison::DigestEqual(digest) => has_digest(digest)?,
+        Comparison::DigestNotEqual(digest) => !has_digest(digest)?,
+    })
 }

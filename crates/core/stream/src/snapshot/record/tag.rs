@@ -79,3 +79,6 @@ pub const IMAGE_SCRIPT_TIME: u8 = 70;
 pub const MERGED_COLLECTIONS: u8 = 71;
 pub const IMAGE_MERGED_COLLECTIONS: u8 = 72;
 pub const DATABASE_BOUNDS: u8 = 73;
+// The tags from here on need `versions::FIELD_DEADLINES`.
+pub const EXPIRING_FIELD: u8 = 74;
+pub const FIELD_EXPIRY_SUSPENDED: u8 = 75;

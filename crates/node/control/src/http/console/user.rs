@@ -13,7 +13,7 @@ use rivermark_console::backend::{Library, Operation, User};
 use rivermark_inspect::clients::ClientRef;
 use rivermark_inspect::question::AnyQuestion;
 use rivermark_inspect::{CommandReply, Failure, Text};
-use rivermark_protocol::commands::parsed::{ClientCommand, ConnectionCommand};
+use rivermark_protocol::commands::parsed::{ClientCommand, ClientsCommand, ConnectionCommand};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
 use rivermark_protocol::{Parsed, Request};
 use rivermark_request::Caller;
@@ -152,7 +152,10 @@ impl User for ConsoleUser {
             let event = self.command_event(db, words);
             let running = async {
                 let (spec, parsed) = self.parse(db, words)?;
-                if let Parsed::Connection(ConnectionCommand::Client(ClientCommand::Kill(filter))) = &parsed {
+                if let Parsed::Connection(ConnectionCommand::Client(ClientCommand::Clients(command))) =
+                    &parsed
+                    && let ClientsCommand::Kill(filter) = command
+                {
                     return self.close_user(filter.user.as_ref().filter(|_| words.len() == 4)).await;
                 }
                 if spec.is_write() {

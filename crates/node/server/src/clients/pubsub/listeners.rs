@@ -1,4 +1,4 @@
-//! The routers that listen to this node. No node contacts a router, so a router with subscribers keeps a call open.
+//! The routers that listen to this node. No node contacts a router, so a router that must be reached keeps a call open.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

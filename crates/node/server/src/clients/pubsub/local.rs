@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use rivermark_cluster::settings::Redirects;
-use rivermark_config::Config;
+use rivermark_config::{ClientListScope, Config};
 use rivermark_mux::{Calls, Method};
 use rivermark_protocol::commands::parsed::{Publish, Topic};
 use rivermark_router::redirect::{Redirect, redirect};
@@ -19,7 +19,7 @@ use tonic::Status;
 use super::counts::RemoteCounts;
 use super::gaps::age_us;
 use super::subscribers::Subscribers;
-use crate::clients::reply_budget::ReplyBudget;
+use crate::clients::{Clients, selection};
 use crate::cluster::handle::ClusterHandle;
 
 /// How long a router may take to respond.
@@ -36,7 +36,7 @@ pub(super) struct Local {
     pub cluster: Arc<ClusterHandle>,
     pub subscribers: Arc<Subscribers>,
     pub remote_counts: RemoteCounts,
-    pub budget: Arc<ReplyBudget>,
+    pub clients: Arc<Clients>,
     pub count_disconnected: CountDisconnected,
 }
 
@@ -62,6 +62,9 @@ pub(super) fn add(total: &mut PubSubResponse, part: PubSubResponse) {
         *total += part;
     }
     total.counts.extend(part.counts);
+    if let Some(clients) = part.clients {
+        selection::add(total.clients.get_or_insert_default(), clients);
+    }
 }
 
 pub(super) fn publication(Publish { is_for_shard, channel, payload }: Publish) -> Publication {
@@ -91,6 +94,12 @@ impl Local {
         if let Some(query) = &request.query {
             response.counts = self.subscribers.count(query).await;
         }
+        if let Some(clients) = &request.clients
+            && self.config.client_list_scope == ClientListScope::Cluster
+            && clients.origin != self.cluster.id().get()
+        {
+            response.clients = Some(selection::carry_out(&self.clients, clients));
+        }
         for message in &request.messages {
             let delivered = self.subscribers.deliver(message, &limit).await;
             response.receivers.push(delivered.receivers);
@@ -101,7 +110,7 @@ impl Local {
                 tokio::task::yield_now().await;
             }
         }
-        if self.budget.is_overrun() && response.receivers.iter().any(|count| *count > 0) {
+        if self.clients.reply_budget.is_overrun() && response.receivers.iter().any(|count| *count > 0) {
             tokio::time::sleep(OVERRUN_PAUSE).await;
         }
         response

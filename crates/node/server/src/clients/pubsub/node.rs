@@ -165,7 +165,7 @@ impl NodePart {
             return Err(Status::aborted("later messages have overtaken these"));
         }
         let response = self.deliver(&request, turn).await;
-        let is_poll = request.messages.is_empty() && request.query.is_none();
+        let is_poll = request.messages.is_empty() && request.query.is_none() && request.clients.is_none();
         let positions = if is_poll { self.sent_positions() } else { Vec::new() };
         Ok(PubSubResponse {
             gap: Some(self.gaps.lock().report_to(caller, Instant::now())),
@@ -193,9 +193,14 @@ impl NodePart {
             .position
             .map_or(0, |position| self.take_position(&position, request.repeated_from, count));
         let messages = request.messages[skipped..].to_vec();
-        let new = PubSubRequest { messages, query: request.query.clone(), ..PubSubRequest::default() };
+        let new = PubSubRequest {
+            messages,
+            query: request.query.clone(),
+            clients: request.clients.clone(),
+            ..PubSubRequest::default()
+        };
         let mut total = PubSubResponse::default();
-        if !new.messages.is_empty() || new.query.is_some() {
+        if !new.messages.is_empty() || new.query.is_some() || new.clients.is_some() {
             let of_routers = self.listeners.ask(&new, timeout(request, 0));
             total = self.local.deliver(&new).await;
             drop(turn);

@@ -1,12 +1,14 @@
-//! A router's part: it has a node publish for its clients, and listens to one while it has subscribers.
+//! A router's part: it has a node publish for its clients, and listens to one for its subscribers and for CLIENT LIST.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use rivermark_config::ClientListScope;
 use rivermark_mux::{Inbox, Method};
 use rivermark_protocol::ReplyError;
 use rivermark_types::NodeId;
+use rivermark_wire::peer::clients_request::Action;
 use rivermark_wire::peer::{ListenerMessage, PubSubRequest, PubSubResponse};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -36,6 +38,8 @@ impl RouterPart {
     pub async fn broadcast(&self, request: PubSubRequest) -> Result<PubSubResponse, ReplyError> {
         let request = PubSubRequest { is_for_cluster: true, ..request };
         let local = &self.local;
+        let only_reads = request.messages.is_empty()
+            && request.clients.as_ref().is_none_or(|it| it.action() == Action::List);
         for node in self.nodes_from(0) {
             let Ok(Some(calls)) = tokio::time::timeout(CONNECT_TIMEOUT, local.connect(node)).await else {
                 continue;
@@ -44,7 +48,7 @@ impl RouterPart {
             match tokio::time::timeout(timeout(&request, BROADCAST_HOPS), call).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(status)) if status.code() == Code::FailedPrecondition => {}
-                _ if request.messages.is_empty() => {}
+                _ if only_reads => {}
                 _ => return Err(ReplyError::PublishUnconfirmed),
             }
         }
@@ -53,9 +57,10 @@ impl RouterPart {
 
     /// Listens to one node after another. Messages may be missed in between, so its subscribers are disconnected then.
     pub async fn listen(&self) {
-        let subscribers = &self.local.subscribers;
         for attempt in 0.. {
-            subscribers.any().await;
+            if self.local.config.client_list_scope == ClientListScope::Node {
+                self.local.subscribers.any().await;
+            }
             if let Some(node) = self.nodes_from(attempt).next()
                 && let Ok(Some((responses, requests))) =
                     tokio::time::timeout(CONNECT_TIMEOUT, self.open(node)).await

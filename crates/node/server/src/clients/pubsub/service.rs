@@ -12,7 +12,9 @@ use rivermark_mux::Routes;
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Publish, Topic};
 use rivermark_shards::ShardHost;
-use rivermark_wire::peer::{PubSubRequest, PubSubResponse, SubscriberCount, SubscriptionQuery};
+use rivermark_wire::peer::{
+    ClientsRequest, ClientsResponse, PubSubRequest, PubSubResponse, SubscriberCount, SubscriptionQuery,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::local::CountDisconnected;
@@ -21,7 +23,7 @@ use super::node::NodePart;
 use super::router::RouterPart;
 use super::subscribers::Subscribers;
 use super::{announce, logged};
-use crate::clients::reply_budget::ReplyBudget;
+use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
 
 /// A call takes no more messages of a pipeline, so that a node with many subscribers still responds in time.
@@ -44,7 +46,7 @@ impl PubSub {
         config: Arc<Config>,
         cluster: Arc<ClusterHandle>,
         host: &ShardHost,
-        budget: Arc<ReplyBudget>,
+        clients: Arc<Clients>,
         count_disconnected: CountDisconnected,
     ) -> Self {
         let local = Arc::new(Local {
@@ -52,7 +54,7 @@ impl PubSub {
             cluster,
             subscribers: Arc::default(),
             remote_counts: Default::default(),
-            budget,
+            clients,
             count_disconnected,
         });
         // The node owns the host, so the host must not own the node.
@@ -127,6 +129,16 @@ impl PubSub {
             *by_name.entry(name).or_default() += subscribers;
         }
         by_name
+    }
+
+    /// Carries out a request on the other nodes and routers that respond.
+    ///
+    /// # Errors
+    /// This is a router, and no node has responded.
+    pub async fn ask_other_clients(&self, request: ClientsRequest) -> Result<ClientsResponse, ReplyError> {
+        let clients = Some(ClientsRequest { origin: self.local.cluster.id().get(), ..request });
+        let response = self.broadcast(PubSubRequest { clients, ..Default::default() }).await;
+        Ok(response.map_err(|_| ReplyError::ClientsUnconfirmed)?.clients.unwrap_or_default())
     }
 
     /// Whether a new subscription gets every message from now on.

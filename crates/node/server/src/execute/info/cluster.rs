@@ -6,7 +6,7 @@ use rivermark_commands::outcome::DatabaseCount;
 use rivermark_commands::{Outcome, Query};
 use rivermark_config::RedisMode;
 use rivermark_protocol::RedisVersion;
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, versions};
 
 use super::{Lines, lines};
 use crate::cluster::handle::ClusterHandle;
@@ -57,12 +57,22 @@ pub(super) fn time(ahead: &BTreeMap<ShardId, u64>) -> Lines {
 }
 
 /// Counts the keys of all shards. Empty while a shard cannot be reached, because INFO must answer even then.
-pub(super) async fn keyspace(shards: &Shards, version: RedisVersion) -> Lines {
+pub(super) async fn keyspace(shards: &Shards, version: RedisVersion, cluster_version: u32) -> Lines {
     let Ok(Outcome::KeyspaceCounts(counts)) = shards.query(Query::KeyspaceCounts).await else {
         return Vec::new();
     };
-    let newer = if version.has_newer_fields() { ",subexpiry=0" } else { "" };
+    // Nodes of the previous release do not know the query, and no field expires until they are gone.
+    let has_fields =
+        version.has_newer_fields() && cluster_version >= versions::FIELD_DEADLINES && !counts.is_empty();
+    let hashes = if has_fields {
+        shards.query(Query::ExpiringHashCounts).await
+    } else {
+        Ok(Outcome::KeyspaceCounts(Vec::new()))
+    };
+    let Ok(Outcome::KeyspaceCounts(hashes)) = hashes else { return Vec::new() };
     let line = |count: DatabaseCount| {
+        let expiring = hashes.iter().find(|it| it.database == count.database).map_or(0, |it| it.keys);
+        let newer = if version.has_newer_fields() { format!(",subexpiry={expiring}") } else { String::new() };
         let value = format!("keys={},expires={},avg_ttl=0{newer}", count.keys, count.expiring);
         (format!("db{}", count.database), value)
     };

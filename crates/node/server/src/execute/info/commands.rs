@@ -35,6 +35,7 @@ pub(super) fn stats(
         ("instantaneous_input_kbps", kib(now.input_bytes)),
         ("instantaneous_output_kbps", kib(now.output_bytes)),
         ("rejected_connections", telemetry.refusals.rejected_connections().to_string()),
+        ("expired_subkeys", counters.expired_fields.counted().to_string()),
         ("expired_keys", counters.expired_keys.counted().to_string()),
         ("evicted_keys", "0".to_owned()),
         ("keyspace_hits", counters.key_hits.counted().to_string()),

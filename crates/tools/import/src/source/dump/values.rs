@@ -90,7 +90,7 @@ impl FilePages<'_> {
                 };
                 let member = Member::new(kind, stored.name.to_vec(), detail, self.position + page.len());
                 bytes += member.bytes();
-                page.push(member);
+                page.push(Member { deadline: stored.deadline.map(approx_time), ..member });
             });
             has_more = read.map_err(|_| dump.changed())?;
         }
