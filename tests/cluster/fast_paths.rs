@@ -78,7 +78,8 @@ fn an_add_that_cannot_commit_leaves_consumers_blocked() {
         }
     };
     signal_followers(Signal::STOP);
-    sleep(Duration::from_millis(100));
+    // Longer than one and a half heartbeats.
+    sleep(Duration::from_millis(200));
     assert!(is_error(&run(&mut producer, "XADD s * a 1"), ""));
     sleep(Duration::from_millis(500));
     signal_followers(Signal::CONT);

@@ -26,6 +26,7 @@ mod overload;
 mod passwords;
 mod pubsub;
 mod quickstart;
+mod read_scripts;
 mod recovery;
 mod refusals;
 mod reshard;

@@ -41,13 +41,13 @@ fn block(cluster: &Cluster, worker: &mut Connection, read: &str, waiting: u16) {
 }
 
 #[test]
-fn a_burst_is_served_in_order_and_the_pops_of_a_node_share_commits() {
+fn the_pops_of_a_burst_share_commits_and_those_of_a_node_are_served_in_order() {
     let cluster = Cluster::start_with(NODES, 1, "io-threads = 1");
     let leader = leader(&cluster);
     let producer = &mut cluster.connect(leader);
     // The node of each worker, as its distance from the leader.
     let at_leader: fn(u16) -> u16 = |_| 0;
-    for (place, entries_max) in [(at_leader, 4), (|_| 1, 4), (|worker| worker / 3, u64::from(WORKERS) / 2)] {
+    for (place, entries_max) in [(at_leader, 4), (|_| 1, 4), (|worker| worker, 8)] {
         let mut workers: Vec<_> =
             (0..WORKERS).map(|it| cluster.connect((leader + place(it)) % NODES)).collect();
         for (waiting, worker) in (1..).zip(&mut workers) {
@@ -55,8 +55,13 @@ fn a_burst_is_served_in_order_and_the_pops_of_a_node_share_commits() {
         }
         let before = log_entries(producer);
         pipeline(producer, &Vec::from_iter((0..WORKERS).map(|job| format!("RPUSH jobs {job}"))));
-        let served = workers.iter_mut().map(|it| text_of(&it.reply().expect("a job").items()[1]));
-        assert_eq!(Vec::from_iter(served), Vec::from_iter((0..WORKERS).map(|job| job.to_string())));
+        let mut served = Vec::new();
+        for (number, worker) in (0..).zip(&mut workers) {
+            let job: u16 = text_of(&worker.reply().expect("a job").items()[1]).parse().expect("a number");
+            served.push((place(number) % NODES, job));
+        }
+        served.sort_by_key(|(node, _)| *node);
+        assert!(served.is_sorted_by(|one, next| one < next), "{served:?}");
         let entries = log_entries(producer) - before;
         assert!(entries <= entries_max, "{entries} log entries, instead of at most {entries_max}");
     }
@@ -151,4 +156,54 @@ fn a_round_of_request_and_reply_logs_no_empty_reads() {
     });
     let entries = log_entries(client) - before;
     assert!(entries < ROUNDS * 9 / 2, "{entries} log entries for {ROUNDS} rounds");
+}
+
+#[test]
+fn the_oldest_workers_get_the_jobs_also_after_a_failover() {
+    let cluster = Cluster::start(NODES, 1);
+    let leader = leader(&cluster);
+    let follower = |number: u16| (leader + 1 + number % 2) % NODES;
+    let mut workers: Vec<_> = (0..8).map(|number| cluster.connect(follower(number))).collect();
+    for (waiting, worker) in (1..).zip(&mut workers) {
+        block(&cluster, worker, "BLPOP jobs 0", waiting);
+    }
+    let producer = &mut cluster.connect(follower(0));
+    for (job, oldest) in ["before", "after"].into_iter().zip(workers.chunks_mut(3)) {
+        if job == "after" {
+            cluster.kill(leader);
+            let parked =
+                |it: &Cluster, number| it.metric(follower(number), "rivermark_blocked_readers_parked");
+            cluster.wait_until("all wait at the new leader", |it| parked(it, 0) + parked(it, 1) == 5.0);
+        }
+        assert_eq!(run(producer, &format!("RPUSH jobs {job} {job} {job}")), Reply::Integer(3));
+        for worker in oldest {
+            assert_eq!(text_of(&worker.reply().expect("a job").items()[1]), job);
+        }
+    }
+}
+
+#[test]
+fn a_new_pop_does_not_overtake_a_worker_of_its_node() {
+    let cluster = Cluster::start(NODES, 1);
+    let node = (leader(&cluster) + 1) % NODES;
+    let [worker, newcomer] = &mut [node, node].map(|node| cluster.connect(node));
+    for _ in 0..10 {
+        block(&cluster, worker, "BLPOP jobs 0", 1);
+        let replies = pipeline(newcomer, &["RPUSH jobs job".to_owned(), "BLPOP jobs 0.05".to_owned()]);
+        assert!(replies[1].is_null(), "{replies:?}");
+        assert_eq!(text_of(&worker.reply().expect("a job").items()[1]), "job");
+    }
+}
+
+#[test]
+fn a_push_that_is_refused_leaves_a_move_waiting() {
+    let cluster = Cluster::start(NODES, 1);
+    let leader = leader(&cluster);
+    let [worker, producer] = &mut [leader, leader].map(|node| cluster.connect(node));
+    block(&cluster, worker, "BLMOVE jobs taken LEFT LEFT 0", 1);
+    run(producer, "SET jobs text");
+    assert!(is_error(&run(producer, "LPUSH jobs refused"), "WRONGTYPE"));
+    run(producer, "DEL jobs");
+    run(producer, "LPUSH jobs job");
+    assert_eq!(text_of(&worker.reply().expect("a job")), "job");
 }

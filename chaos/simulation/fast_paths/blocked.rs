@@ -6,7 +6,7 @@ use anyhow::Result;
 use rivermark_tests::Reply as Wire;
 use rivermark_tests::resp::encode;
 use rivermark_workload::Connection;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{Finding, entries};
 use crate::clients::connect;
@@ -18,6 +18,7 @@ const BLOCK_TIME: Duration = Duration::from_millis(300);
 const MOMENT: Duration = Duration::from_millis(25);
 /// The workers' nodes, as offsets. Some follow each other on one node, and some alternate.
 const WORKERS: [u64; 12] = [0, 0, 0, 0, 1, 2, 0, 1, 1, 1, 2, 0];
+const SERVED_WITHIN: Duration = Duration::from_secs(30);
 const BURSTS: u64 = 3;
 
 pub async fn check(nodes: u64) -> Finding {
@@ -35,7 +36,7 @@ pub async fn check(nodes: u64) -> Finding {
     Ok(None)
 }
 
-/// The worker that blocked first gets the first job.
+/// The oldest workers get the jobs, and those of one node get them in order.
 async fn serve_burst(nodes: u64, first: u64) -> Finding {
     let mut workers = Vec::new();
     for offset in WORKERS {
@@ -44,14 +45,21 @@ async fn serve_burst(nodes: u64, first: u64) -> Finding {
         sleep(BLOCK_TIME).await;
         workers.push(worker);
     }
-    let jobs: Vec<String> = (0..WORKERS.len()).map(|job| job.to_string()).collect();
+    let jobs: Vec<String> = (0..WORKERS.len() - 1).map(|job| format!("{job:02}")).collect();
     let push: Vec<&str> = ["RPUSH", "burst"].into_iter().chain(jobs.iter().map(String::as_str)).collect();
     ask(&mut connect(1).await?, &push).await?;
     let mut served = Vec::new();
-    for worker in &mut workers {
-        served.extend(worker.reply().await?.items().last().and_then(Wire::text));
+    for (worker, offset) in workers.iter_mut().zip(WORKERS).take(jobs.len()) {
+        let Ok(reply) = timeout(SERVED_WITHIN, worker.reply()).await else {
+            return Ok(Some(format!("a newer worker has got the job of the one behind {served:?}")));
+        };
+        served.push((offset % nodes, reply?.items().last().and_then(Wire::text)));
     }
-    Ok((served != jobs).then(|| format!("workers that blocked in a row got the jobs {served:?}")))
+    ask(&mut connect(1).await?, &["RPUSH", "burst", "last"]).await?;
+    workers[jobs.len()].reply().await?;
+    served.sort_by_key(|(node, _)| *node);
+    Ok((!served.is_sorted_by(|one, next| one < next))
+        .then(|| format!("the workers of each node got the jobs {served:?}")))
 }
 
 /// Makes a connection wait for a read, so that it defers the same read next time.

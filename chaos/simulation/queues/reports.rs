@@ -58,7 +58,9 @@ pub async fn check_lists(nodes: u64) -> Result<()> {
         let is_shown = rows.iter().any(|row| row["key"] == "popped" && row["was_popped"] == true);
         ensure!(is_shown, "node {node} does not show a list that was popped: {report}");
         for row in rows.iter().filter(|row| row["db"] == 0) {
-            let Wire::Integer(length) = send(&["LLEN", row["key"].as_str().unwrap_or_default()]).await?
+            let key = row["key"].as_str().unwrap_or_default();
+            let is_sorted_set = send(&["TYPE", key]).await?.text().as_deref() == Some("zset");
+            let Wire::Integer(length) = send(&[if is_sorted_set { "ZCARD" } else { "LLEN" }, key]).await?
             else {
                 continue;
             };

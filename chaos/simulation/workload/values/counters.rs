@@ -7,7 +7,7 @@ use rivermark_checkers::values::counters::{Increment, Total};
 
 use crate::workload::values::ValueClients;
 use crate::workload::values::caller::{Failure, reply};
-use crate::workload::values::scripts::Adder;
+use crate::workload::values::scripts::{self, Adder};
 
 const PAUSE_MS_MAX: u64 = 250;
 /// Amounts differ widely, so that increments of unknown outcome seldom explain one that is applied twice.
@@ -60,7 +60,14 @@ pub async fn run(clients: &ValueClients, counter: usize, is_over: &dyn Fn() -> b
             _ => caller.random.random_range(2..=AMOUNT_MAX),
         };
 
+        let is_read = clients.has_scripts && amount == 0;
+        if is_read && caller.random.random_ratio(1, 4) {
+            scripts::check_times(&mut caller, &key).await?;
+        }
         let outcome = match kind {
+            CounterKind::Rising | CounterKind::Falling if is_read && caller.random.random() => {
+                scripts::read(&mut caller, &key).await
+            }
             CounterKind::Rising if clients.has_scripts && caller.random.random() => {
                 adder.add(&mut caller, &key, &amount.to_string()).await
             }

@@ -1,5 +1,6 @@
 //! Sends the commands of counters and sequences inside scripts, so that their checkers also show that a script is applied once and whole.
 
+use anyhow::{Result, ensure};
 use rand::RngExt;
 
 use crate::workload::values::caller::{Caller, Failure, Outcome};
@@ -20,6 +21,23 @@ return sum";
 const ADD_IN_STEPS: &str = "\
 for step = 1, 1100 do redis.call('INCR', KEYS[1]) end
 return redis.call('INCRBY', KEYS[1], ARGV[1] - 1100)";
+
+const READ: &str = "return redis.call('GET', KEYS[1])";
+const READ_TIME: &str = "local time = redis.call('TIME') return time[1] * 1000000 + time[2]";
+
+/// Replies as GET does.
+pub async fn read(caller: &mut Caller, key: &str) -> Outcome {
+    caller.call(&["EVAL_RO", READ, "1", key]).await
+}
+
+/// No two scripts get the same TIME, even if they only read.
+pub async fn check_times(caller: &mut Caller, key: &str) -> Result<()> {
+    let read_time: &[&str] = &["EVAL_RO", READ_TIME, "1", key];
+    if let [Ok(first), Ok(second)] = &caller.pipeline(&[read_time, read_time]).await[..] {
+        ensure!(first != second, "two scripts have got the time {first:?}");
+    }
+    Ok(())
+}
 
 /// Replies as EXEC does. All keys must be on the shard of `key`.
 pub async fn run_each(caller: &mut Caller, key: &str, commands: &[Vec<String>]) -> Outcome {

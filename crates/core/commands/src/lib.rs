@@ -40,8 +40,8 @@ pub use preflight::{InFlight, PrefetchPlan, Substitute, Unreadable};
 pub use query::Query;
 pub use request_keys::{Reach, RequestKeys};
 pub use state_machine::{
-    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, MachineKind, Pieces, ScriptRunner,
-    StateMachine,
+    Answer, Applied, ApplyError, Attempt, DeferredDrop, EvaluatedBatch, Image, MachineKind, Pieces,
+    ScriptRunner, StateMachine,
 };
 pub use tally::Tally;
 pub use tiered::{ImageLookup, SlotImage, Tiered};

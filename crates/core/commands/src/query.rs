@@ -139,6 +139,9 @@ pub enum Query {
     Importing,
     /// Has the leader decode a value, so that no write waits for that when the RESTORE of this payload follows.
     PrepareRestore(StreamKey, Bytes),
+    /// A read-only script, which the leader's host runs. If its rejection [sends it to the log](crate::Rejection::needs_log), the router
+    /// proposes it.
+    Script(Box<crate::command::ScriptCall>),
     /// SCRIPT KILL. The host answers it, with 1 if it has ended a script.
     KillScript,
     /// Only a leader answers it, with [`crate::Outcome::Bytes`].
@@ -215,5 +218,6 @@ wire_enum! {
         82 => ListHashes { key, from, skipped },
         83 => CountDistinct(keys),
         84 => ExpiringHashCounts,
+        85 => Script(call),
     }
 }

@@ -80,7 +80,13 @@ pub trait StateMachine: Tiered + Any + Send + Sync {
     }
 
     /// A copy as it will be once these payloads are applied, of which it may show the first already. `None` if that would take long.
-    fn fork_behind(&self, _earlier: &[InFlight], _blobs: &dyn Blobs) -> Option<Box<dyn StateMachine>> {
+    /// If `kept` is the state behind one of them, only the later ones are applied, to that.
+    fn fork_behind(
+        &self,
+        _earlier: &[InFlight],
+        _kept: Option<Box<dyn StateMachine>>,
+        _blobs: &dyn Blobs,
+    ) -> Option<Box<dyn StateMachine>> {
         None
     }
 
@@ -214,5 +220,11 @@ pub trait ScriptRunner: Send + Sync {
         unreadable: &Unreadable,
         blobs: &dyn Blobs,
         kill_switch: &Arc<KillSwitch>,
-    ) -> BlobResult<Bytes>;
+    ) -> BlobResult<EvaluatedBatch>;
+}
+
+pub struct EvaluatedBatch {
+    pub payload: Bytes,
+    /// The machine as it will be after the payload, if that is known.
+    pub after: Option<Box<dyn StateMachine>>,
 }

@@ -17,5 +17,5 @@ mod varargs;
 
 pub use crate::header::{library_name, script_flags};
 pub use crate::interpreter::{Aborted, Host, Interpreter, Invocation};
-pub use crate::limits::{Allowance, Clock, Clocks, with_stack};
+pub use crate::limits::{Allowance, Clock, Clocks, THREAD_STACK_BYTES, with_stack};
 pub use crate::timer::Timer;

@@ -36,7 +36,10 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(1);
 /// Several times what the deepest JSON takes inside the deepest calls, in a build without optimisation.
 const STACK_BYTES: usize = 16 << 20;
 
-/// Runs `work` with enough stack for any script. A thread's own is too small, and an overflow would end the process.
+/// A thread with this much stack runs scripts on its own. Only the pages that are used take memory.
+pub const THREAD_STACK_BYTES: usize = STACK_BYTES + (1 << 20);
+
+/// Runs `work` with enough stack for any script, because an overflow would end the process. It maps one if the thread's is too small.
 pub fn with_stack<T>(work: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(STACK_BYTES, 2 * STACK_BYTES, work)
 }

@@ -22,14 +22,15 @@ use rivermark_cluster::User;
 use rivermark_commands::command::ScriptCall;
 use rivermark_commands::script::{KillSwitch, Publish, Script, ScriptOutcome};
 use rivermark_commands::{
-    Batch, BlobResult, Blobs, Command, Outcome, Part, Rejection, ScriptRunner, StateMachine, Unreadable,
+    Batch, BlobResult, Blobs, Command, EvaluatedBatch, Outcome, Part, Rejection, ScriptRunner, StateMachine,
+    Unreadable,
 };
-pub use rivermark_lua::{Clock, Clocks};
+pub use rivermark_lua::{Clock, Clocks, THREAD_STACK_BYTES};
 use rivermark_lua::{Interpreter, Invocation};
 use rivermark_protocol::Protocol;
 use rivermark_stream::Machine;
-use rivermark_stream::scripts::{self, Abort, Interpret, ScriptShard, SizeLimits, WaitingSessions};
-use rivermark_types::StreamKey;
+use rivermark_stream::scripts::{self, Abort, Interpret, Read, ScriptShard, SizeLimits, WaitingSessions};
+use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::calls::Calls;
 use crate::extension::{Budget, ScriptId, Shortage, Withheld};
@@ -104,11 +105,22 @@ impl Runner {
     }
 
     pub fn for_shard(self: &Arc<Self>) -> Arc<dyn ScriptRunner> {
-        Arc::new(ShardRunner {
-            runner: Arc::clone(self),
-            shortage: Mutex::default(),
-            waiting: Mutex::default(),
-        })
+        Arc::new(ShardRunner::new(self))
+    }
+
+    /// See [`scripts::read`].
+    ///
+    /// # Errors
+    /// A blob is missing.
+    pub fn read(
+        self: &Arc<Self>,
+        clone: &mut Machine,
+        now: UnixMillis,
+        call: &ScriptCall,
+        blobs: &dyn Blobs,
+        kill_switch: &Arc<KillSwitch>,
+    ) -> BlobResult<Read> {
+        ShardRunner::new(self).with_run(kill_switch, |run| scripts::read(clone, now, call, blobs, run))
     }
 
     /// Sets the function that counts subscribers for the reply to PUBLISH.
@@ -156,33 +168,37 @@ impl ScriptRunner for ShardRunner {
         unreadable: &Unreadable,
         blobs: &dyn Blobs,
         kill_switch: &Arc<KillSwitch>,
-    ) -> BlobResult<Bytes> {
+    ) -> BlobResult<EvaluatedBatch> {
         let machine: &Machine =
             (machine as &dyn Any).downcast_ref().expect("only stream shards have scripts");
         let batch = Batch::decode(payload).expect("the payload has scripts");
-        let evaluated = self.runner.with_worker(|worker| {
-            let run = &mut BatchRun {
-                shard: self,
-                worker,
-                kill_switch,
-                began: self.runner.now(),
-                sources: BTreeMap::new(),
-                last: None,
-            };
-            scripts::evaluate(
-                machine,
-                &batch,
-                unreadable,
-                blobs,
-                run,
-                &mut self.waiting.lock().expect("no holder panics"),
-            )
-        });
-        Ok(evaluated?.encode())
+        let waiting = &mut self.waiting.lock().expect("no holder panics");
+        let (evaluated, after) = self.with_run(kill_switch, |run| {
+            scripts::evaluate(machine, &batch, unreadable, blobs, run, waiting)
+        })?;
+        Ok(EvaluatedBatch { payload: evaluated.encode(), after: after.map(|after| Box::new(after) as _) })
     }
 }
 
 impl ShardRunner {
+    fn new(runner: &Arc<Runner>) -> Self {
+        Self { runner: Arc::clone(runner), shortage: Mutex::default(), waiting: Mutex::default() }
+    }
+
+    fn with_run<T>(&self, kill_switch: &Arc<KillSwitch>, work: impl FnOnce(&mut BatchRun<'_>) -> T) -> T {
+        self.runner.with_worker(|worker| {
+            let began = self.runner.now();
+            work(&mut BatchRun {
+                shard: self,
+                worker,
+                kill_switch,
+                began,
+                sources: BTreeMap::new(),
+                last: None,
+            })
+        })
+    }
+
     /// Decides on the limits of a script, and gives the shard those that it enforces.
     fn budget(&self, id: &ScriptId, call: &ScriptCall, shard: &mut ScriptShard<'_, '_>) -> Budget {
         let runner = &self.runner;

@@ -65,9 +65,12 @@ impl Leader {
     fn evaluate(&self, commands: &[Command], in_flight: &[&Bytes]) -> Bytes {
         let earlier: Vec<_> =
             in_flight.iter().map(|it| InFlight { payload: (*it).clone(), summary: None }).collect();
-        let machine = self.machine.fork_behind(&earlier, &NoBlobs).unwrap();
+        let machine = self.machine.fork_behind(&earlier, None, &NoBlobs).unwrap();
         let sent = payload_of(commands);
-        self.runner.evaluate(&*machine, &sent, &Unreadable::default(), &NoBlobs, &self.kill_switch).unwrap()
+        self.runner
+            .evaluate(&*machine, &sent, &Unreadable::default(), &NoBlobs, &self.kill_switch)
+            .unwrap()
+            .payload
     }
 
     /// Applies a batch. Returns `None` if it is void.
@@ -280,4 +283,32 @@ fn scripts_behind_batches_in_flight_hold_only_behind_those_very_batches() {
     leader.machine = before;
     leader.apply(&other).unwrap();
     assert_eq!([&second, &third].map(|payload| leader.apply(payload)), [None, None]);
+}
+
+#[test]
+fn the_copy_on_which_scripts_have_run_serves_the_next_ones_only_behind_its_batch() {
+    let mut leader = Leader::with_backlog(3);
+    let failing = "redis.call('DEL', 'due') while true do end";
+    let sent =
+        payload_of(&[call("redis.call('LPOP', 'due') redis.call('TIME')"), call(failing), call(MOVE_ALL)]);
+    let run = || {
+        leader
+            .runner
+            .evaluate(&leader.machine, &sent, &Unreadable::default(), &NoBlobs, &leader.kill_switch)
+            .unwrap()
+    };
+    let [own, foreign] = [run(), run()];
+    let other = leader.evaluate(&[call(COUNT)], &[]);
+    let address = |machine: &dyn StateMachine| std::ptr::from_ref(machine).cast::<()>();
+    let digest =
+        |machine: &dyn StateMachine| (machine as &dyn Any).downcast_ref::<Machine>().unwrap().digest();
+    let before = leader.machine.clone();
+    for (in_flight, kept, is_used) in [(own.payload, own.after, true), (other, foreign.after, false)] {
+        let kept_at = address(kept.as_deref().unwrap());
+        let earlier = [InFlight { payload: in_flight.clone(), summary: None }];
+        let behind = before.fork_behind(&earlier, kept, &NoBlobs).unwrap();
+        leader.machine = before.clone();
+        leader.apply(&in_flight).unwrap();
+        assert_eq!((digest(&*behind), address(&*behind) == kept_at), (leader.machine.digest(), is_used));
+    }
 }

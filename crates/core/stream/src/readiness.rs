@@ -50,10 +50,22 @@ pub fn readiness(
     readiness_after(machine, 0, now, condition, blobs)
 }
 
-/// How many elements a blocked pop of this type would find. `None` if the key's slot has moved.
-pub fn poppable(machine: &Machine, now: UnixMillis, key: &StreamKey, kind: ValueType) -> Option<u64> {
-    let value = machine.view(now, &NoBlobs).value(key).filter(|value| value.value_type() == kind);
-    machine.owns(key).then(|| value.map_or(0, |value| value.length() as u64))
+/// How many elements a blocked pop of this type would find, after pushes of so many more. `None` if the key's slot has moved.
+pub fn poppable(
+    machine: &Machine,
+    now: UnixMillis,
+    key: &StreamKey,
+    kind: ValueType,
+    pushed: u64,
+) -> Option<u64> {
+    let view = machine.view(now, &NoBlobs);
+    let count = match view.object(key) {
+        None => pushed,
+        Some(object) => {
+            object.value().filter(|it| it.value_type() == kind).map_or(0, |it| it.length() as u64 + pushed)
+        }
+    };
+    machine.owns(key).then_some(count)
 }
 
 /// Like [`readiness`], after so many XADDs to the stream. They do not count if they may be delayed or refused.

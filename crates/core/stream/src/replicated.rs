@@ -129,8 +129,14 @@ impl StateMachine for Machine {
         self.has_chained_positions()
     }
 
-    fn fork_behind(&self, earlier: &[InFlight], blobs: &dyn Blobs) -> Option<Box<dyn StateMachine>> {
-        Some(Box::new(self.behind(earlier, blobs)?))
+    fn fork_behind(
+        &self,
+        earlier: &[InFlight],
+        kept: Option<Box<dyn StateMachine>>,
+        blobs: &dyn Blobs,
+    ) -> Option<Box<dyn StateMachine>> {
+        let kept = kept.and_then(|kept| (kept as Box<dyn std::any::Any>).downcast::<Self>().ok());
+        Some(self.behind(earlier, kept, blobs)?)
     }
 
     fn published(&self) -> u64 {

@@ -127,3 +127,5 @@ pub const LOGINS: u32 = 12;
 pub const FIELD_DEADLINES: u32 = 12;
 /// HyperLogLogs, BITOP, BITPOS, DIGEST, INCREX, MSETEX and HGETDEL.
 pub const REDIS_8_VALUES: u32 = 12;
+/// A leader answers read-only scripts as queries.
+pub const READ_SCRIPTS: u32 = 12;

@@ -133,7 +133,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 85] = [
+const MUTANTS: [(&str, &str, &str); 86] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -176,7 +176,8 @@ const MUTANTS: [(&str, &str, &str); 85] = [
     ("ignore-order-field", "364", "queues+goals+shared-files"),
     ("overtake-own-ack", "373", "queues+queue-checks+erasure"),
     ("wake-noack-early", "1000002", "values+backups+relaxed"),
-    ("wake-pops-of-all-nodes", "1000002", "values"),
+    ("wake-pops-early", "1000002", "values"),
+    ("read-time-without-log", "8", "scripts"),
     ("race-woken-pops", "1000002", "values"),
     ("skip-deferred-attempt", "1000002", "values"),
     ("attempt-for-gone-client", "1000002", "values"),

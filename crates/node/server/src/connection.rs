@@ -560,7 +560,8 @@ impl Connection {
         }
         let commands = reads.iter().map(|read| merge::as_command(&self.node, &self.pipeline, shard, read));
         let Some(commands) = commands.collect::<Option<Vec<_>>>() else { return };
-        let scope = OrderScope::planned(shard, &commands[0], topology);
+        let scopes = commands.iter().map(|command| OrderScope::planned(shard, command, topology));
+        let scope = scopes.reduce(OrderScope::and).expect("there are reads");
         self.run.convert_reads(&self.origin, shard, &commands, scope);
         self.pipeline.convert_reads(scope);
         for command in &commands {

@@ -30,3 +30,4 @@ pub mod peer_port;
 pub mod process;
 pub mod security;
 pub mod telemetry;
+pub use rivermark_shards::THREAD_STACK_BYTES;

@@ -100,7 +100,7 @@ const APPLIER_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// If a leader has not heard from a majority for longer than this, another leader may have been elected.
 const QUORUM_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 /// No script begins after the first half of this time in its batch, so SCRIPT KILL never meets an ordinary one.
-const KILLABLE_AFTER: Duration = Duration::from_millis(200);
+pub const KILLABLE_AFTER: Duration = Duration::from_millis(200);
 
 /// A shard's replica on this node.
 pub struct Replica {
@@ -122,6 +122,7 @@ pub struct Replica {
     pub(crate) cell: Arc<MachineCell>,
     pub(crate) history: Arc<ReplicaHistory>,
     pub(crate) stamps: Arc<Stamps>,
+    heartbeat_interval: Duration,
     leadership: watch::Receiver<Leadership>,
     reads: Arc<Reads>,
     pub(crate) stopping: CancellationToken,
@@ -184,6 +185,7 @@ impl Replica {
             cell,
             history,
             stamps: Arc::new(stamps),
+            heartbeat_interval: Duration::from_millis(context.timing.heartbeat_ms),
             leadership: leadership_receiver,
             reads: Arc::new(reads),
             stopping,
@@ -352,7 +354,12 @@ impl Replica {
         self.had_quorum_within(QUORUM_CONTACT_TIMEOUT)
     }
 
-    pub fn had_quorum_within(&self, period: Duration) -> bool {
+    /// Whether a majority has answered the last heartbeat that it has had the time for.
+    pub fn has_answered_heartbeat(&self) -> bool {
+        self.had_quorum_within(self.heartbeat_interval * 3 / 2)
+    }
+
+    fn had_quorum_within(&self, period: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.membership().voter_ids().all(|voter| voter == self.id);

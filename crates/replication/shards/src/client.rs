@@ -113,13 +113,6 @@ impl ShardClients {
         client.session.intake.submit(origin, commands).waiting_for_messages(wait)
     }
 
-    /// Resolves when all that was submitted to the shard before has been sent to its leader.
-    pub async fn sent(&self, shard: ShardId) {
-        let passed = self.client(shard).session.intake.barrier();
-        // The sender is dropped, and never sends.
-        let _ = passed.await;
-    }
-
     /// Submits one command when there is capacity, and waits for its outcome.
     ///
     /// # Errors

@@ -115,7 +115,7 @@ pub enum WaitCondition {
     Group(GroupWait),
     /// A blocking pop: one of the keys holds a value of its type.
     /// The instant at which its client began to wait determines its position, also at a later leader.
-    Pop(PopWait, Instant, PopSource),
+    Pop(PopWait, Instant),
 }
 
 impl WaitCondition {
@@ -140,17 +140,8 @@ pub enum QueueName {
 pub struct PopWait {
     pub keys: Vec<StreamKey>,
     pub kind: ValueType,
-}
-
-/// The router of a blocked pop, as its leader sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PopSource {
-    /// The leader's own node.
-    Local,
-    /// The node at the other end of the link with this number.
-    Link(u64),
-    /// A router of an earlier release, whose pops would race if they woke together.
-    Unordered,
+    /// BLMOVE and BRPOPLPUSH, whose element stays in a list.
+    pub is_move: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,7 +160,7 @@ pub struct GroupWait {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitEvent {
-    /// The condition holds, or should once a submitted XADD is applied.
+    /// The condition holds, or should once a submitted XADD or push is applied.
     /// The reader keeps its queue position until it is rearmed or dropped. A group's entries are
     /// reserved for it during that time, but only briefly.
     Woken(Wakeup),
@@ -192,16 +183,8 @@ pub struct Wakeup {
     pub reply_bytes: usize,
     /// Whether nothing was committed for the reader when its wait arrived.
     pub had_to_wait: bool,
-    pub pop: Option<PopGrant>,
-}
-
-/// An element is reserved for a pop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PopGrant {
-    /// The index of the element's key in the wait.
-    pub key: u32,
-    /// Whether the pops of another router wait for [`WaitControl::submitted`].
-    pub must_report: bool,
+    /// For a pop: the index in its wait of the key that has an element for it.
+    pub pop_key: Option<u32>,
 }
 
 /// An event, and the tag with which its reader was parked.
@@ -211,8 +194,6 @@ pub type TaggedWaitEvent = (u64, WaitEvent);
 pub trait WaitControl: Send + Sync + 'static {
     /// The woken reader found nothing, and resumes waiting at its old position.
     fn rearm(&self, waiter: WaiterId);
-    /// The woken pop has given its command to [`LeaderEndpoint::propose`].
-    fn submitted(&self, waiter: WaiterId);
     /// The reader was served, or is gone. Entries that were reserved for it are released.
     fn cancel(&self, waiter: WaiterId);
 }
@@ -238,12 +219,6 @@ impl WaitGuard {
     pub fn rearm(&self) {
         if let Some((control, waiter)) = &self.0 {
             control.rearm(*waiter);
-        }
-    }
-
-    pub fn submitted(&self) {
-        if let Some((control, waiter)) = &self.0 {
-            control.submitted(*waiter);
         }
     }
 }
@@ -276,9 +251,5 @@ impl Registration {
     /// Resumes waiting after the reader was woken and found nothing.
     pub fn rearm(&self) {
         self.guard.rearm();
-    }
-
-    pub fn submitted(&self) {
-        self.guard.submitted();
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod local_read;
 pub(crate) mod points;
 pub(crate) mod queries;
 pub(crate) mod read_index;
+mod read_scripts;
 pub(crate) mod read_threads;
 pub(crate) mod readings;
 
@@ -43,6 +44,7 @@ use tokio::time::Instant;
 use self::local_read::LocalRead;
 use self::points::{BackupShard, Points};
 use self::read_index::ReadIndex;
+use self::read_scripts::ReadScripts;
 use self::read_threads::ReadThreads;
 use super::counters::Counters;
 use super::endpoint::{
@@ -72,6 +74,7 @@ pub struct ShardHost {
     pub messages: Arc<LoggedMessages>,
     points: Arc<Points>,
     read_threads: Arc<ReadThreads>,
+    read_scripts: Arc<ReadScripts>,
 }
 
 impl ShardHost {
@@ -79,8 +82,10 @@ impl ShardHost {
     pub fn new(counters: Arc<Counters>) -> Arc<Self> {
         let counting = Arc::clone(&counters);
         let on_refusal = Box::new(move |refusal| counting.refused_scripts.record(refusal));
+        let scripts = Arc::new(Runner::new(script_clocks(), on_refusal));
         Arc::new(Self {
-            scripts: Arc::new(Runner::new(script_clocks(), on_refusal)),
+            read_scripts: Arc::new(ReadScripts::new(Arc::clone(&scripts))),
+            scripts,
             messages: Arc::default(),
             points: Arc::default(),
             read_threads: Arc::new(ReadThreads::new(cores())),
@@ -159,17 +164,21 @@ impl ShardHost {
         let replica = self.led_replica(shard);
         let messages = Arc::clone(&self.messages);
         let threads = Arc::clone(&self.read_threads);
+        let scripts = Arc::clone(&self.read_scripts);
         Box::pin(async move {
             let replica = replica?;
             Ok(vec![match query {
                 Query::Published(numbers) => Outcome::Integers(
                     messages.wait(&replica, &numbers).await.ok_or(Refusal::NotLeader { leader: None })?,
                 ),
-                Query::KillScript => Outcome::Integer(replica.kill_script().into()),
+                Query::KillScript => {
+                    let killed = [replica.kill_script(), scripts.kill(shard)];
+                    Outcome::Integer(killed.contains(&true).into())
+                }
                 _ if replica.is_busy_with_scripts() || messages.is_working(&replica) => {
                     Outcome::Integer(Busy::WithScripts as i64)
                 }
-                _ if threads.is_busy() => Outcome::Integer(Busy::WithReads as i64),
+                _ if threads.is_busy() || scripts.is_busy() => Outcome::Integer(Busy::WithReads as i64),
                 _ => Outcome::Integer(0),
             }])
         })
@@ -313,6 +322,7 @@ impl LeaderEndpoint for ShardHost {
         }
         let counters = Arc::clone(&self.counters);
         let threads = Arc::clone(&self.read_threads);
+        let scripts = Arc::clone(&self.read_scripts);
         let links = self.links.get().and_then(Weak::upgrade);
         let lacks_memory = self.lacks_memory_for(&queries);
         let node = if matches!(*queries, [Query::Followers { .. }]) { self.node().ok() } else { None };
@@ -340,7 +350,7 @@ impl LeaderEndpoint for ShardHost {
             if lacks_memory {
                 return Ok(vec![Outcome::Rejected(Rejection::OutOfMemory)]);
             }
-            answer(&replica, &queries, replica.stamp(), Effort::Any(&threads), &counters).await
+            answer(&replica, &queries, replica.stamp(), Effort::Any(&threads, &scripts), &counters).await
         })
     }
 

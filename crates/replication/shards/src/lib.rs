@@ -34,7 +34,7 @@ pub use client::origin::Origin;
 pub use client::polling::{pause_after, poll};
 pub use client::submitted::{ClientOptions, SubmitFuture, Unavailable};
 pub use counters::Counters;
-pub use endpoint::{GroupWait, LeaderEndpoint, PopSource, PopWait, WaitCondition, Wakeup};
+pub use endpoint::{GroupWait, LeaderEndpoint, PopWait, WaitCondition, Wakeup};
 pub use leader::local_read::LocalRead;
 pub use leader::points::BackupShard;
 pub use leader::readings::Image;
@@ -46,3 +46,4 @@ pub use rivermark_script::{Cause as RefusalCause, Refusal as ScriptRefusal};
 
 #[cfg(test)]
 mod tests;
+pub use rivermark_script::THREAD_STACK_BYTES;

@@ -166,10 +166,6 @@ impl WaitControl for LinkControl {
         self.exchange.tell(self.shard, waiter.0, wire::request::Verb::Rearm(wire::Rearm {}));
     }
 
-    fn submitted(&self, waiter: WaiterId) {
-        self.exchange.tell(self.shard, waiter.0, wire::request::Verb::Submitted(wire::Submitted {}));
-    }
-
     fn cancel(&self, waiter: WaiterId) {
         self.exchange.cancel(self.shard, waiter.0);
     }

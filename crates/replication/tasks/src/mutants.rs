@@ -133,8 +133,10 @@ pub enum Mutant {
     ReverseLoggedMessages,
     /// A replica applies only the first writes of a large script.
     DropPackedWrites,
-    /// A leader wakes the blocked pops of several nodes at once.
-    WakePopsOfAllNodes,
+    /// A leader wakes a plain pop for a push that has not committed.
+    WakePopsEarly,
+    /// A leader answers a read-only script without the log, although it has called TIME.
+    ReadTimeWithoutLog,
     /// A router submits the pops that wake together in any order.
     RaceWokenPops,
     /// A read that expects to block makes no attempt until the leader wakes it.

@@ -78,7 +78,7 @@ impl PackedWrites {
 }
 
 impl ScriptCall {
-    pub(super) fn routing_keys(&self) -> RequestKeys<'_> {
+    pub(crate) fn routing_keys(&self) -> RequestKeys<'_> {
         if self.keys.is_empty() {
             RequestKeys::One(self.routing_key.as_ref())
         } else {

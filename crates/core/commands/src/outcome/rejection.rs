@@ -164,6 +164,11 @@ impl Rejection {
         matches!(self, Self::Reserved(_) | Self::Skipped | Self::SourceMissing | Self::Postponed)
     }
 
+    /// Whether a [`crate::Query::Script`] must be proposed instead. [`Self::Postponed`] says that the script itself is the reason.
+    pub fn needs_log(&self) -> bool {
+        matches!(self, Self::Skipped | Self::SourceMissing | Self::Postponed)
+    }
+
     /// Whether a correct command is refused until others have caught up or made room. Programs do not expect that from one command
     /// among several, so it refuses a whole transaction, and keeps a pipeline from acknowledging its jobs.
     pub fn depends_on_load(&self) -> bool {

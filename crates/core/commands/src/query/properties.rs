@@ -2,8 +2,8 @@
 
 use rivermark_types::versions::{
     ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIELD_DEADLINES, FIRST, JOINED_COLLECTIONS, LOGGED_MESSAGES,
-    LONG_SCRIPTS, ORDERED_OUTBOX, OUTBOX, POINTS, PREPARED_RESTORE, QUEUES, READ_INDEX, REDIS_8_VALUES,
-    RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS,
+    LONG_SCRIPTS, ORDERED_OUTBOX, OUTBOX, POINTS, PREPARED_RESTORE, QUEUES, READ_INDEX, READ_SCRIPTS,
+    REDIS_8_VALUES, RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
 
@@ -139,6 +139,7 @@ impl Query {
             Self::PrepareRestore(key, _) => one(key), Named, Owner, PREPARED_RESTORE, Planned, UNCOUNTED, Unknown;
             Self::ListEnd(key) | Self::ListHashes { key, .. } => one(key), Named, Owner, JOINED_COLLECTIONS, Planned, UNCOUNTED, Unknown;
             Self::Point(_) => Keyless, Named, Everywhere(Total::Sum), POINTS, Exempt, UNCOUNTED, Unknown;
+            Self::Script(it) => it.routing_keys(), Named, Owner, READ_SCRIPTS, Planned, UNCOUNTED, Unknown;
             Self::KillScript | Self::IsBusy => Keyless, Named, Everywhere(Total::Sum), LONG_SCRIPTS, Exempt, UNCOUNTED, Unknown;
             Self::Published(_) => Keyless, Named, Everywhere(Total::Sum), LOGGED_MESSAGES, Exempt, UNCOUNTED, Unknown;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED, Unknown;
@@ -157,6 +158,7 @@ impl Query {
             Self::Value(_)
                 | Self::Combine(..)
                 | Self::CountDistinct(_)
+                | Self::Script(_)
                 | Self::Strings(_)
                 | Self::Exists(_)
                 | Self::KeyVersions(_)

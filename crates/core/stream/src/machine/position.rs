@@ -25,23 +25,40 @@ impl Machine {
             return;
         }
         self.last_batch = batch.map_or(0, fingerprint);
-        let mut digest = Digest::default();
-        digest.update([self.position, self.last_batch].map(u64::to_le_bytes).as_flattened());
-        self.position = digest.value().max(1);
+        self.position = next_position(self.position, self.last_batch);
     }
 
     /// See [`StateMachine::fork_behind`].
-    pub(crate) fn behind(&self, earlier: &[InFlight], blobs: &dyn Blobs) -> Option<Self> {
-        let is_last =
-            |it: &InFlight| Batch::decode(&it.payload).is_ok_and(|it| fingerprint(&it) == self.last_batch);
-        let applied = earlier.iter().rposition(is_last).map_or(0, |last| last + 1);
-        let mut copy = self.clone();
+    pub(crate) fn behind(
+        &self,
+        earlier: &[InFlight],
+        mut kept: Option<Box<Self>>,
+        blobs: &dyn Blobs,
+    ) -> Option<Box<Self>> {
+        let fingerprints = earlier.iter().map(|it| Batch::decode(&it.payload).ok().as_ref().map(fingerprint));
+        let fingerprints: Vec<u64> = fingerprints.collect::<Option<_>>()?;
+        let applied = fingerprints.iter().rposition(|it| *it == self.last_batch).map_or(0, |last| last + 1);
+        let mut position = self.position;
+        let mut from_kept = None;
+        for (index, fingerprint) in fingerprints.iter().enumerate().skip(applied) {
+            position = next_position(position, *fingerprint);
+            if let Some(kept) = kept.take_if(|kept| kept.position == position) {
+                from_kept = Some((kept, index + 1));
+            }
+        }
+        let (mut copy, first) = from_kept.unwrap_or_else(|| (Box::new(self.clone()), applied));
         copy.keyspace.is_scratch = true;
-        for batch in &earlier[applied..] {
+        for batch in &earlier[first..] {
             let Ok(Attempt::Applied { .. }) = copy.apply_if_light(&batch.payload, blobs) else { return None };
         }
         Some(copy)
     }
+}
+
+fn next_position(position: u64, fingerprint: u64) -> u64 {
+    let mut digest = Digest::default();
+    digest.update([position, fingerprint].map(u64::to_le_bytes).as_flattened());
+    digest.value().max(1)
 }
 
 fn fingerprint(batch: &Batch) -> u64 {

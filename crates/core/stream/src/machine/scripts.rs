@@ -13,13 +13,13 @@ mod waiting_sessions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_commands::codec::encode_command;
-use rivermark_commands::command::{Evaluated, ScriptCall};
+use rivermark_commands::command::{Evaluated, Route, ScriptCall};
 use rivermark_commands::script::ScriptLimit;
 use rivermark_commands::{
     Batch, BlobResult, Blobs, Command, MissingBlob, Outcome, Part, Rejection, Unreadable,
 };
-use rivermark_types::SessionId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, EXTENDED_BATCH_BYTES_MAX};
+use rivermark_types::{SessionId, UnixMillis};
 
 use self::shard::Recording;
 pub use self::shard::{Earned, ScriptShard, SizeLimits};
@@ -171,7 +171,8 @@ impl Evaluation<'_> {
     }
 }
 
-/// Returns the batch to propose as the machine's next one. A script that has not run is skipped, so that its router sends it again.
+/// Returns the batch to propose as the machine's next one, and the machine behind it if that is known. A script that has not run is
+/// skipped, so that its router sends it again.
 ///
 /// # Errors
 /// A blob is missing that is not known to be unreadable.
@@ -182,10 +183,10 @@ pub fn evaluate(
     blobs: &dyn Blobs,
     interpreter: &mut dyn Interpret,
     waiting: &mut WaitingSessions,
-) -> BlobResult<Batch> {
+) -> BlobResult<(Batch, Option<Machine>)> {
     let decoded = &DecodedBatch::new(batch);
     if !decoded.commands.iter().any(Command::has_script) {
-        return Ok(batch.clone());
+        return Ok((batch.clone(), None));
     }
     if machine.missing_for(decoded.with_migration()).is_some() {
         return evaluate(machine, &separate_attach(machine, batch), unreadable, blobs, interpreter, waiting);
@@ -202,20 +203,20 @@ pub fn evaluate(
         output_bytes: 0,
         is_tainted: false,
     };
-    loop {
+    let mut after = loop {
         let mut clone = machine.clone();
         clone.keyspace.is_scratch = true;
 
         let applied =
             clone.apply_with(decoded, blobs, &mut |change, index| evaluation.on_script(change, index));
         // The leader's next check takes out the command that needs this blob.
-        if let Err(missing) = applied {
-            unreadable.is_lost(missing)?;
+        if let Err(missing) = &applied {
+            unreadable.is_lost(*missing)?;
         }
         if !std::mem::take(&mut evaluation.is_tainted) {
-            break;
+            break (applied.is_ok() && machine.has_chained_positions()).then_some(clone);
         }
-    }
+    };
     let mut parts = Vec::new();
     let mut first = 0;
     for part in &batch.parts {
@@ -228,7 +229,47 @@ pub fn evaluate(
         }));
         first += part.count as usize;
     }
-    Ok(Batch { stamp: batch.stamp, parts })
+    let evaluated = Batch { stamp: batch.stamp, parts };
+    if let Some(after) = &mut after {
+        after.advance_position(Some(&evaluated));
+    }
+    Ok((evaluated, after))
+}
+
+/// The outcome of a read-only script that has run outside the log.
+pub struct Read {
+    pub outcome: Outcome,
+    /// Whether the outcome holds only as part of a log entry, because the script has called TIME or published.
+    pub has_written: bool,
+}
+
+/// Runs a read-only script on a clone. The caller checks the slot epoch, as for any query.
+///
+/// # Errors
+/// A blob is missing.
+pub fn read(
+    clone: &mut Machine,
+    now: UnixMillis,
+    call: &ScriptCall,
+    blobs: &dyn Blobs,
+    interpreter: &mut dyn Interpret,
+) -> BlobResult<Read> {
+    let command = Command::Script(Box::new(call.clone()));
+    let route = Route { slot_epoch: clone.slot_epoch(), ..Route::default() };
+    clone.keyspace.is_scratch = true;
+    let ((result, has_written), ..) = clone.change(now, blobs, |change, _| {
+        let mut recording = Recording::new(change);
+        let begun = interpreter.begin_command(&command);
+        let result = begun.and_then(|()| recording.run(change, &route, &command, interpreter));
+        Ok((result, recording.has_written()))
+    })?;
+    match result {
+        Ok(outcome) => Ok(Read { outcome, has_written }),
+        Err(Abort::Refused(rejection)) => {
+            Ok(Read { outcome: Outcome::Rejected(interpreter.refuse(rejection)), has_written: false })
+        }
+        Err(Abort::Missing(missing)) => Err(missing),
+    }
 }
 
 /// Skips either the scripts or the Attach of a batch that has both, because only the applier can get a slot image. Whichever comes later

@@ -108,7 +108,7 @@ table! {
         // The host has compared it.
         Query::SlotEpoch(_) => Ok(Outcome::Done), 0, ();
         // Only the host knows.
-        Query::Followers { .. } | Query::ReadIndex | Query::KillScript | Query::IsBusy | Query::Published(_) | Query::Point(_) =>
+        Query::Followers { .. } | Query::ReadIndex | Query::KillScript | Query::IsBusy | Query::Published(_) | Query::Point(_) | Query::Script(_) =>
             Ok(Outcome::Nil), 0, ();
         Query::Changes { after, seen } => Ok(keys::changes(view, *after, *seen)), 0, ();
         Query::ListEnd(key) => Ok(joins::list_end(view, key)), 0, ();

@@ -16,5 +16,9 @@ pub fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     // A single-threaded runtime ignores the number of threads.
-    builder.worker_threads(threads).enable_all().build()
+    builder
+        .worker_threads(threads)
+        .thread_stack_size(rivermark_server::THREAD_STACK_BYTES)
+        .enable_all()
+        .build()
 }

@@ -3,6 +3,7 @@
 
 mod key_locks;
 mod leases;
+mod read_scripts;
 pub(crate) mod reads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,7 @@ use tokio::time::{Instant, timeout};
 
 use self::key_locks::KeyLocks;
 pub(crate) use self::leases::{LeaseError, MoveLease};
+use self::read_scripts::LoggedScripts;
 use self::reads::Reads;
 use crate::cluster::reply::{partly_applied, reply_error, unroutable};
 
@@ -50,6 +52,7 @@ pub struct Shards {
     /// The keys to which clients of this node are moving streams.
     pub move_targets: KeyLocks,
     shared_reads: SharedReads,
+    logged_scripts: LoggedScripts,
     /// Outbox messages that this node has delivered and not yet acknowledged.
     delivered: Arc<Mutex<Vec<MessageId>>>,
     /// The versions that shards are known to have.
@@ -71,6 +74,7 @@ impl Shards {
             local_waiters: LocalWaiters::default(),
             move_targets: KeyLocks::default(),
             shared_reads: SharedReads::default(),
+            logged_scripts: LoggedScripts::default(),
             delivered: Arc::default(),
             announced: Mutex::default(),
             seeds: Mutex::new(Random::new(seed)),

@@ -89,11 +89,14 @@ pub fn first_attempt(
     }
 }
 
-/// A transaction that answers the query, if the read is small.
+/// A command that answers the query, if the read is small or a script.
 pub fn as_command(node: &Node, pipeline: &Pipeline, shard: ShardId, query: &Query) -> Option<Command> {
     // A huge request would not fit into a log entry.
     let is_huge = pipeline.unanswered_bytes() > 2 * CONNECTION_BYTES_IN_FLIGHT_MAX as u64;
     let may_grow = query.reply_size() != ReplySize::Fixed && pipeline.may_enlarge_replies();
+    if let Query::Script(call) = query {
+        return (!is_huge).then(|| Command::Script(call.clone()));
+    }
     if is_huge || may_grow || !node.cluster.is_small_read(shard, query) {
         return None;
     }

@@ -43,7 +43,7 @@ pub enum Source {
     /// The next outcome of each of these parts of the query, joined to one.
     Parts(Vec<usize>, Join, Box<Query>),
     Outcome(Outcome),
-    /// A migration has outdated the run, and this query must run again when its turn comes.
+    /// A migration has outdated the run, or one of its scripts needs the log. This query must run again when its turn comes.
     Again(Box<Query>),
     /// The next result of the run's messages, once they are published.
     Publication,
@@ -284,8 +284,11 @@ impl FinishedRun {
     pub async fn refill(&mut self, shards: &Shards) {
         let source = &mut self.replies[self.written].source;
         if let Source::Again(query) = source {
-            *source =
-                shards.query(Query::clone(query)).await.map_or_else(Answer::from, Answer::Outcome).into();
+            let result = match Query::clone(query) {
+                Query::Script(call) => Box::pin(shards.run_script(call)).await,
+                query => shards.query(query).await,
+            };
+            *source = result.map_or_else(Answer::from, Answer::Outcome).into();
             return;
         }
         let parts = source.parts().iter();

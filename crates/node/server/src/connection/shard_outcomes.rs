@@ -27,7 +27,7 @@ pub struct RefusedWrite {
 pub struct ShardOutcomes {
     outcomes: Result<std::vec::IntoIter<Outcome>, Unavailable>,
     request: Option<BatchRequest>,
-    /// Set if requests were refused by a migration or for load. For writes, it has the command of each such outcome.
+    /// Set if requests were refused by a migration or for load, or if a script needs the log. For writes, it has the command of each such outcome.
     refused: Option<std::vec::IntoIter<Command>>,
 }
 
@@ -93,7 +93,9 @@ impl ShardOutcomes {
         let reads = Reads::new(parts, topology);
         let answers = reads.execute(&shards.clients).await;
         let batch = |(((shard, queries), count), mut answer): ((_, usize), Answers)| {
-            let refused = is_outdated(&answer).then(Default::default);
+            let needs_log = |outcome: &Outcome| matches!(outcome, Outcome::Rejected(it) if it.needs_log());
+            let is_refused = is_outdated(&answer) || answer.iter().flatten().any(needs_log);
+            let refused = is_refused.then(Default::default);
             let mut request = BatchRequest { shard, queries, count, answered: count, weight: 0 };
             if let Ok(outcomes) = &mut answer {
                 if let Some(Outcome::Integer(weight)) = outcomes.pop() {

@@ -30,7 +30,7 @@ use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup};
 use rivermark_router::slices::finish_read;
 use rivermark_router::{ApplyReport, GroupReadSequence, by_shard, owner_of};
-use rivermark_shards::{GroupWait, LocalRead, PopSource, PopWait, Unavailable, WaitCondition};
+use rivermark_shards::{GroupWait, LocalRead, PopWait, Unavailable, WaitCondition};
 use rivermark_types::{EntryId, ShardId, StreamKey};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -180,7 +180,7 @@ pub async fn pop(
     let since = Instant::now();
     let conditions = |topology: &Topology| {
         let shard = owner_of(write.keys(), topology).ok_or(ReplyError::CrossShard)?;
-        Ok(vec![(shard, WaitCondition::Pop(wait.clone(), since, PopSource::Local))])
+        Ok(vec![(shard, WaitCondition::Pop(wait.clone(), since))])
     };
     let waiter = shards.local_waiters.join(&wait);
     let waiting = BlockedRead::new(shards, &mut reader, deadline).competing(&waiter, id(), None);
@@ -189,7 +189,7 @@ pub async fn pop(
 
 pub fn pop_wait(write: &MultiKeyWrite) -> PopWait {
     let pop = write.as_pop().expect("only pops block");
-    PopWait { keys: pop.keys, kind: pop.kind }
+    PopWait { keys: pop.keys, kind: pop.kind, is_move: matches!(write, MultiKeyWrite::MoveItem { .. }) }
 }
 
 /// The read to submit. If other readers wait for the same entries, it is limited to one entry per stream: in Redis,

@@ -281,7 +281,12 @@ fn plan(
                 Some(code) => {
                     let mut command = scripts::command(node, *pending, code)?;
                     scripts::route(&mut command, None, topology);
-                    route_command(command, topology)
+                    match route_command(command, topology) {
+                        Next::Propose(_, Command::Script(call)) if node.shards.is_read(&call) => {
+                            route_query(Query::Script(call), topology)?
+                        }
+                        next => next,
+                    }
                 }
                 None => Next::Exclusive(Task::FindScript(pending)),
             }

@@ -1,6 +1,6 @@
 //! EVAL, EVALSHA and FCALL: finds the code, and sends it to its shard's leader with all that the leader must know of the client.
 //!
-//! A script that this node knows is a write like any other. Otherwise a task stores it in the cluster's cache, or fetches it.
+//! A script that this node knows is a write or a read like any other. Otherwise a task stores it in the cluster's cache, or fetches it.
 
 pub(crate) mod manage;
 pub(crate) mod report;
@@ -130,7 +130,7 @@ pub fn command(
     Ok(Command::Script(Box::new(call)))
 }
 
-/// Proposes a script, or a transaction with scripts. Those without keys go to the shard of the first key that one of them uses.
+/// Runs a script, or a transaction with scripts. Those without keys go to the shard of the first key that one of them uses.
 ///
 /// # Errors
 /// The keys are on several shards, or the shard could not be reached in time.
@@ -138,7 +138,11 @@ pub async fn propose(node: &Node, mut command: Command) -> Result<Outcome, Reply
     let mut key = None;
     for _ in 0..=REDIRECTS_MAX {
         route(&mut command, key, &node.cluster.topology());
-        match node.shards.propose(command.clone()).await? {
+        let outcome = match command.clone() {
+            Command::Script(call) => node.shards.run_script(call).await?,
+            transaction => node.shards.propose(transaction).await?,
+        };
+        match outcome {
             Outcome::Rejected(Rejection::ScriptCrossesShards { first_key: Some(first) }) => key = Some(first),
             outcome => return Ok(outcome),
         }

@@ -24,6 +24,7 @@ pub(crate) mod plan;
 pub(crate) mod preflight;
 pub(crate) mod queue;
 pub(crate) mod run;
+pub(crate) mod spacing;
 
 use std::sync::Arc;
 

@@ -9,18 +9,16 @@
 //! Woken readers run their commands concurrently, in any order. So a reader that could take entries reserved for an
 //! earlier reader must not wake until that one is served.
 //!
-//! Pops also get their elements in order. A router submits the pops that wake together in the order of their wakeups, so
-//! consecutive pops of one router wake together. Those of another router wake when the earlier ones have reached the proposer.
+//! The oldest pops wake together, one for each element. `local_waiters.rs` orders those of one node.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use rivermark_commands::command::Acknowledgement;
-use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::UnixMillis;
 use rivermark_types::limits::POPS_WOKEN_MAX;
 use tokio::time::Instant;
 
-use crate::endpoint::{GroupWait, PopSource, WaiterId};
+use crate::endpoint::{GroupWait, PopWait, WaiterId};
 
 /// CLAIM in milliseconds. `None` for a reader that takes only new entries.
 pub(super) type Claim = Option<u64>;
@@ -33,10 +31,10 @@ pub(super) type Quota<'a> = &'a dyn Fn(WaiterId) -> u64;
 pub(super) struct GroupQueue {
     /// The readers by CLAIM, and how many entries each may take. Without a bound that is `u64::MAX`.
     waiting: BTreeMap<Claim, BTreeMap<WaiterId, u64>>,
-    /// The waiters that have NOACK.
-    noack: BTreeSet<WaiterId>,
+    /// The waiters that leave no trace of what they take: readers with NOACK, and pops that are no moves.
+    consuming: BTreeSet<WaiterId>,
     /// The pops, each with the instant at which it began to wait. A queue has either these or readers.
-    pops: BTreeMap<(Instant, WaiterId), PopSource>,
+    pops: BTreeSet<(Instant, WaiterId)>,
     granted: BTreeMap<WaiterId, Grant>,
     /// When the passing of time may let one of the readers claim an entry.
     pub recheck_at: Option<UnixMillis>,
@@ -47,10 +45,6 @@ pub(super) struct GroupQueue {
 pub(super) struct Grant {
     claim: Claim,
     count: u64,
-    /// The router of a pop whose command may not have reached the proposer.
-    unsubmitted: Option<PopSource>,
-    /// Whether there is an element for a pop of another router, which waits for this one.
-    pub must_report: bool,
 }
 
 /// The readers to wake.
@@ -95,8 +89,8 @@ impl GroupQueue {
         self.waiting.is_empty() && self.pops.is_empty() && self.granted.is_empty()
     }
 
-    pub fn has_noack_reader(&self) -> bool {
-        !self.noack.is_empty()
+    pub fn has_consuming_waiter(&self) -> bool {
+        !self.consuming.is_empty()
     }
 
     /// The readers that have not been woken.
@@ -107,44 +101,32 @@ impl GroupQueue {
     pub fn insert(&mut self, id: WaiterId, wait: &GroupWait) {
         self.waiting.entry(wait.claim_min_idle_ms).or_default().insert(id, wait.count.unwrap_or(u64::MAX));
         if wait.acknowledgement == Acknowledgement::Implicit {
-            self.noack.insert(id);
+            self.consuming.insert(id);
         }
     }
 
-    pub fn insert_pop(&mut self, id: WaiterId, since: Instant, source: PopSource) {
-        self.pops.insert((since, id), source);
+    pub fn insert_pop(&mut self, id: WaiterId, since: Instant, wait: &PopWait) {
+        self.pops.insert((since, id));
+        if !wait.is_move {
+            self.consuming.insert(id);
+        }
     }
 
     pub fn remove_pop(&mut self, id: WaiterId, since: Instant) {
         self.pops.remove(&(since, id));
+        self.consuming.remove(&id);
     }
 
     /// `available` is `None` if the key has moved to another shard.
     pub fn choose_pop(&self, available: Option<u64>) -> WakeSet {
-        let Some(available) = available else {
-            return WakeSet::Everyone(self.pops.keys().map(|(_, id)| *id).collect());
-        };
+        let oldest_first = self.pops.iter().map(|(_, id)| *id);
+        let Some(available) = available else { return WakeSet::Everyone(oldest_first.collect()) };
         let free = (available.min(POPS_WOKEN_MAX) as usize).saturating_sub(self.granted.len());
-        let candidates = free.min(self.pops.len());
-        if candidates == 0 {
-            return WakeSet::Granted(Vec::new());
-        }
-        let mut unsubmitted = self.granted.values().find_map(|grant| grant.unsubmitted);
-        let mut chosen = Vec::new();
-        for ((_, id), source) in self.pops.iter().take(candidates) {
-            if unsubmitted.is_some_and(|earlier| !keeps_order(earlier, *source)) {
-                break;
-            }
-            unsubmitted = Some(*source);
-            chosen.push(*id);
-        }
-        let must_report = chosen.len() < candidates;
-        let grant = Grant { claim: None, count: 1, unsubmitted, must_report };
-        WakeSet::Granted(chosen.into_iter().map(|id| (id, grant)).collect())
+        WakeSet::Granted(oldest_first.take(free).map(|id| (id, Grant { claim: None, count: 1 })).collect())
     }
 
     pub fn remove(&mut self, id: WaiterId, claim: Claim) {
-        self.noack.remove(&id);
+        self.consuming.remove(&id);
         let Some(line) = self.waiting.get_mut(&claim) else { return };
         line.remove(&id);
         if line.is_empty() {
@@ -154,12 +136,6 @@ impl GroupQueue {
 
     pub fn hold(&mut self, id: WaiterId, grant: Grant) {
         self.granted.insert(id, grant);
-    }
-
-    pub fn note_submitted(&mut self, id: WaiterId) {
-        if let Some(grant) = self.granted.get_mut(&id) {
-            grant.unsubmitted = None;
-        }
     }
 
     /// How many readers wait or hold a grant.
@@ -201,7 +177,7 @@ impl GroupQueue {
             lines.retain(|line| line.may_wake(held.from(line.claim, new)));
             let Some(line) = lines.iter_mut().min_by_key(|line| line.next) else { break };
             if let Some((id, count)) = line.take() {
-                let grant = Grant { claim: line.claim, count, unsubmitted: None, must_report: false };
+                let grant = Grant { claim: line.claim, count };
                 held.add(grant);
                 chosen.push((id, grant));
             }
@@ -216,11 +192,6 @@ impl GroupQueue {
         }
         held
     }
-}
-
-/// Whether a pop may wake although an earlier one has not been submitted.
-fn keeps_order(earlier: PopSource, later: PopSource) -> bool {
-    (earlier == later && later != PopSource::Unordered) || mutants::is_on(Mutant::WakePopsOfAllNodes)
 }
 
 impl<'a> Line<'a> {

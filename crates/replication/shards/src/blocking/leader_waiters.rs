@@ -94,7 +94,7 @@ impl LeaderWaiters {
         }
         self.counters.waiters.increase();
         let waiter = self.with_view(replica, |state, view| {
-            if matches!(condition, WaitCondition::Pop(_, since, _) if since.elapsed() > POP_HANDOVER) {
+            if matches!(condition, WaitCondition::Pop(_, since) if since.elapsed() > POP_HANDOVER) {
                 state.waiters.hold_pops(Instant::now() + POP_HANDOVER);
             }
             let (waiter, woken) = state.waiters.register(condition, view, grant_until());
@@ -112,13 +112,13 @@ impl LeaderWaiters {
         WaitGuard::new(control, waiter)
     }
 
-    /// Wakes the readers for the XADDs of a part that has just been submitted.
+    /// Wakes the readers for the XADDs and pushes of a part that has just been submitted.
     pub fn submitted(&self, replica: &Replica, part: &EncodedPart) {
         if self.state.lock().waiters.is_empty() {
             return;
         }
-        let mut keys = added_to(part);
-        keys.retain(|key| self.state.lock().waiters.has_group_readers(key));
+        let mut keys: Vec<_> = added_to(part).into_iter().map(|addition| addition.key).collect();
+        keys.retain(|key| self.state.lock().waiters.has_competing_readers(key));
         if !keys.is_empty() {
             self.with_view(replica, |state, view| {
                 ((), keys.iter().flat_map(|key| state.waiters.offer(key, view, grant_until())).collect())
@@ -221,7 +221,7 @@ impl LeaderWaiters {
                     _ => 0,
                 };
                 let had_to_wait = state.waiters.had_to_wait(waiter);
-                let wakeup = Wakeup { reply_bytes, had_to_wait, pop: state.waiters.pop_grant(waiter) };
+                let wakeup = Wakeup { reply_bytes, had_to_wait, pop_key: state.waiters.granted_key(waiter) };
                 self.send_wakeup(&state, waiter, WaitEvent::Woken(wakeup));
             }
             result
@@ -253,12 +253,6 @@ impl WaitControl for LeaderWaiters {
     fn rearm(&self, waiter: WaiterId) {
         let Some(replica) = self.replica.upgrade() else { return };
         self.with_view(&replica, |state, view| ((), state.waiters.rearm(waiter, view, grant_until())));
-        self.wanted.notify_one();
-    }
-
-    fn submitted(&self, waiter: WaiterId) {
-        let Some(replica) = self.replica.upgrade() else { return };
-        self.with_view(&replica, |state, view| ((), state.waiters.submitted(waiter, view, grant_until())));
         self.wanted.notify_one();
     }
 

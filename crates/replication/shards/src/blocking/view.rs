@@ -1,10 +1,9 @@
-//! What blocked readers see of a shard: its machine, and the XADDs that are on their way to it.
+//! What blocked readers see of a shard: its machine, and the XADDs and pushes that are on their way to it.
 
 use std::cell::OnceCell;
-use std::time::Duration;
 
 use rivermark_commands::codec::Reader;
-use rivermark_commands::command::{NewEntryId, XAdd};
+use rivermark_commands::command::{ListWrite, NewEntryId, ValueWrite, XAdd};
 use rivermark_commands::value::ValueType;
 use rivermark_commands::{Blobs, Command, Part};
 use rivermark_raft::mutants::{self, Mutant};
@@ -20,9 +19,13 @@ use crate::endpoint::GroupWait;
 /// With more than this on its way, a shard is busy: decoding it would cost more than readers gain.
 const UPCOMING_COMMANDS_MAX: u32 = 16;
 const UPCOMING_BYTES_MAX: usize = 128 * 1024;
-/// A read behind an XADD that cannot commit would time out, and leave the entry pending with a consumer that never got it. So XADDs
-/// count only while the followers respond.
-const QUORUM_AGE_MAX: Duration = Duration::from_millis(20);
+
+/// What a command that has been submitted, and has no outcome yet, will probably add.
+pub(super) struct Addition {
+    pub key: StreamKey,
+    is_for_list: bool,
+    count: u64,
+}
 
 /// A shard at one moment.
 pub(super) struct View<'a> {
@@ -30,31 +33,42 @@ pub(super) struct View<'a> {
     machine: &'a Machine,
     pub now: UnixMillis,
     blobs: &'a dyn Blobs,
-    /// The key of each XADD that has been submitted and has no outcome yet.
-    upcoming: OnceCell<Vec<StreamKey>>,
+    upcoming: OnceCell<Vec<Addition>>,
 }
 
-/// The key of each XADD in a part, unless that is large. One that may be refused for its id, or be a duplicate, must wake nobody.
-pub(super) fn added_to(part: &EncodedPart) -> Vec<StreamKey> {
+/// The additions of a part, unless that is large.
+pub(super) fn added_to(part: &EncodedPart) -> Vec<Addition> {
     let is_small = part.count <= UPCOMING_COMMANDS_MAX && part.bytes.len() <= UPCOMING_BYTES_MAX;
     let Some(Ok(part)) = is_small.then(|| Part::decode(&mut Reader::new(&part.bytes))) else {
         return Vec::new();
     };
-    let mut keys = Vec::new();
+    let mut additions = Vec::new();
     for command in part.iter().flatten() {
         if let Command::Transaction(transaction) = &command
             && transaction.watches.is_empty()
         {
-            keys.extend(transaction.commands().filter_map(key_of_add));
+            additions.extend(transaction.commands().filter_map(addition_of));
         } else {
-            keys.extend(key_of_add(&command));
+            additions.extend(addition_of(&command));
         }
     }
-    keys
+    additions
 }
 
-fn key_of_add(command: &Command) -> Option<StreamKey> {
-    if let Command::XAdd(XAdd { key, id: NewEntryId::Auto, .. }) = command { Some(key.clone()) } else { None }
+/// An XADD that may be refused for its id, or be a duplicate, must wake nobody.
+fn addition_of(command: &Command) -> Option<Addition> {
+    match command {
+        Command::XAdd(XAdd { key, id: NewEntryId::Auto, .. }) => {
+            Some(Addition { key: key.clone(), is_for_list: false, count: 1 })
+        }
+        Command::Value(command)
+            if let ValueWrite::List(ListWrite::PushFront(items) | ListWrite::PushBack(items)) =
+                &command.write =>
+        {
+            Some(Addition { key: command.key.clone(), is_for_list: true, count: items.len() as u64 })
+        }
+        _ => None,
+    }
 }
 
 impl<'a> View<'a> {
@@ -62,7 +76,7 @@ impl<'a> View<'a> {
         Self { replica, machine, now, blobs: replica.blobs(), upcoming: OnceCell::new() }
     }
 
-    /// Whether submitted XADDs were counted.
+    /// Whether submitted commands were counted.
     pub fn has_upcoming(&self) -> bool {
         self.upcoming.get().is_some_and(|keys| !keys.is_empty())
     }
@@ -71,15 +85,16 @@ impl<'a> View<'a> {
         keys.iter().map(|key| reply_size::delivery_bytes(self.machine, (key, group), consumer, *count)).sum()
     }
 
-    fn upcoming(&self, key: &StreamKey) -> u64 {
-        let keys = self.upcoming.get_or_init(|| {
+    fn upcoming(&self, key: &StreamKey, is_for_list: bool) -> u64 {
+        let additions = self.upcoming.get_or_init(|| {
             let mut parts = self.replica.unanswered_parts(UPCOMING_COMMANDS_MAX, UPCOMING_BYTES_MAX);
-            if !parts.is_empty() && !self.replica.had_quorum_within(QUORUM_AGE_MAX) {
+            // A read behind a write that cannot commit would time out, and leave the entry with a consumer that never got it.
+            if !parts.is_empty() && !self.replica.has_answered_heartbeat() {
                 parts.clear();
             }
             parts.iter().flat_map(added_to).collect()
         });
-        keys.iter().filter(|added| *added == key).count() as u64
+        additions.iter().filter(|it| it.key == *key && it.is_for_list == is_for_list).map(|it| it.count).sum()
     }
 }
 
@@ -96,8 +111,11 @@ impl MachineView for View<'_> {
         claim_min_idle_ms: Option<u64>,
         counts_submitted: bool,
     ) -> Option<u64> {
-        let adds =
-            if counts_submitted || mutants::is_on(Mutant::WakeNoackEarly) { self.upcoming(key) } else { 0 };
+        let adds = if counts_submitted || mutants::is_on(Mutant::WakeNoackEarly) {
+            self.upcoming(key, false)
+        } else {
+            0
+        };
         let condition = condition_of(key, group, claim_min_idle_ms);
         match readiness::readiness_after(self.machine, adds, self.now, &condition, self.blobs) {
             Readiness::Wait => Some(0),
@@ -107,8 +125,11 @@ impl MachineView for View<'_> {
         }
     }
 
-    fn poppable(&self, key: &StreamKey, kind: ValueType) -> Option<u64> {
-        readiness::poppable(self.machine, self.now, key, kind)
+    fn poppable(&self, key: &StreamKey, kind: ValueType, counts_submitted: bool) -> Option<u64> {
+        let counts_submitted =
+            kind == ValueType::List && (counts_submitted || mutants::is_on(Mutant::WakePopsEarly));
+        let pushed = if counts_submitted { self.upcoming(key, true) } else { 0 };
+        readiness::poppable(self.machine, self.now, key, kind, pushed)
     }
 
     fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64 {

@@ -41,9 +41,9 @@ impl Queues {
                     self.group_mut(key, &QueueName::Group(wait.group.clone())).insert(id, wait);
                 }
             }
-            WaitCondition::Pop(wait, since, source) => {
+            WaitCondition::Pop(wait, since) => {
                 for key in &wait.keys {
-                    self.group_mut(key, &QueueName::Elements(wait.kind)).insert_pop(id, *since, *source);
+                    self.group_mut(key, &QueueName::Elements(wait.kind)).insert_pop(id, *since, wait);
                 }
             }
         }
@@ -65,7 +65,7 @@ impl Queues {
                     queue.remove(id, wait.claim_min_idle_ms)
                 })
             }
-            WaitCondition::Pop(wait, since, _) => {
+            WaitCondition::Pop(wait, since) => {
                 self.leave(&wait.keys, &QueueName::Elements(wait.kind), |queue| queue.remove_pop(id, *since))
             }
         }
@@ -74,10 +74,6 @@ impl Queues {
     /// Reserves entries of a group for a reader.
     pub fn hold(&mut self, id: WaiterId, key: &StreamKey, group: &QueueName, grant: Grant) {
         self.group_mut(key, group).hold(id, grant);
-    }
-
-    pub fn note_submitted(&mut self, id: WaiterId, key: &StreamKey, group: &QueueName) {
-        self.group_mut(key, group).note_submitted(id);
     }
 
     /// Releases the entries that were reserved for a reader.

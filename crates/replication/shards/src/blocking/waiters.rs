@@ -10,8 +10,7 @@
 //!   quorum is lost, such a read has an unknown outcome. So a group waits for the commit while one of its readers has NOACK.
 //! - Readers with CLAIM also wake when pending entries have been idle for long enough
 //!   ([`Waiters::recheck`]). Only the clock can tell.
-//! - Blocked pops wake like the readers of a group, but only for elements that are committed, and those of
-//!   one router at a time ([`Waiters::submitted`]).
+//! - Blocked pops wake like the readers of a group. Moves wake as soon as a push is submitted, unless a plain pop waits for the same key.
 //! - When a group is deleted, all its readers wake.
 //!
 //! Invariant after each call: if the condition of a waiting reader holds and the grants leave something for it,
@@ -30,7 +29,7 @@ use tokio::time::Instant;
 use super::group_queue::{GroupQueue, WakeSet};
 use super::wait_queues::Queues;
 pub use crate::endpoint::WaiterId;
-use crate::endpoint::{GroupWait, PopGrant, QueueName, WaitCondition};
+use crate::endpoint::{GroupWait, QueueName, WaitCondition};
 
 /// The view of a shard's machine that waiters need.
 pub trait MachineView {
@@ -48,8 +47,9 @@ pub trait MachineView {
         counts_submitted: bool,
     ) -> Option<u64>;
 
-    /// How many elements a pop of this type would find. `None` if the key has moved to another shard.
-    fn poppable(&self, key: &StreamKey, kind: ValueType) -> Option<u64>;
+    /// How many elements a pop of this type would find, optionally with those of submitted pushes. `None` if the key has moved to
+    /// another shard.
+    fn poppable(&self, key: &StreamKey, kind: ValueType, counts_submitted: bool) -> Option<u64>;
 
     /// How many of the deliverable entries the group's policy lets this reader take.
     fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64;
@@ -87,7 +87,6 @@ enum State {
     Granted {
         key: StreamKey,
         until: Instant,
-        must_report: bool,
     },
 }
 
@@ -121,39 +120,14 @@ impl Waiters {
         self.waiters.get(&id).is_some_and(|waiter| waiter.had_to_wait)
     }
 
-    /// What is reserved for a woken pop.
-    pub fn pop_grant(&self, id: WaiterId) -> Option<PopGrant> {
-        let Waiter {
-            condition: WaitCondition::Pop(wait, ..),
-            state: State::Granted { key, must_report, .. },
-            ..
-        } = self.waiters.get(&id)?
+    /// For a woken pop: the index in its wait of the key that has an element for it.
+    pub fn granted_key(&self, id: WaiterId) -> Option<u32> {
+        let Waiter { condition: WaitCondition::Pop(wait, _), state: State::Granted { key, .. }, .. } =
+            self.waiters.get(&id)?
         else {
             return None;
         };
-        let key = wait.keys.iter().position(|own| own == key)? as u32;
-        Some(PopGrant { key, must_report: *must_report })
-    }
-
-    /// The command of a woken pop has reached the proposer, so no later pop can overtake it. Returns the readers to wake.
-    pub fn submitted(
-        &mut self,
-        id: WaiterId,
-        machine: &impl MachineView,
-        grant_until: Instant,
-    ) -> Vec<WaiterId> {
-        let mut woken = Vec::new();
-        if let Some(Waiter {
-            condition: WaitCondition::Pop(wait, ..),
-            state: State::Granted { key, .. },
-            ..
-        }) = self.waiters.get(&id)
-        {
-            let (key, name) = (key.clone(), QueueName::Elements(wait.kind));
-            self.queues.note_submitted(id, &key, &name);
-            self.grant(&key, &name, machine, grant_until, &mut woken);
-        }
-        woken
+        Some(wait.keys.iter().position(|own| own == key)? as u32)
     }
 
     /// How many readers wait to pop from each key, and the type that they expect.
@@ -256,7 +230,7 @@ impl Waiters {
         self.waiters.get(&id).map(|waiter| &waiter.condition)
     }
 
-    pub fn has_group_readers(&self, key: &StreamKey) -> bool {
+    pub fn has_competing_readers(&self, key: &StreamKey) -> bool {
         self.queues.has_groups(key)
     }
 
@@ -401,7 +375,7 @@ impl Waiters {
                     );
                     self.queues.hold(id, key, name, grant);
                     self.overdue.insert((until, id));
-                    self.wake(id, State::Granted { key: key.clone(), until, must_report: grant.must_report });
+                    self.wake(id, State::Granted { key: key.clone(), until });
                     woken.push(id);
                 }
             }
@@ -422,11 +396,13 @@ impl Waiters {
             Some(Waiter { condition: WaitCondition::Group(reader), .. }) => machine.quota(key, reader),
             Some(_) | None => 0,
         };
+        let counts_submitted = !queue.has_consuming_waiter();
         Some(match name {
-            QueueName::Group(group) => queue
-                .choose(|claim| machine.deliverable(key, group, claim, !queue.has_noack_reader()), &quota),
+            QueueName::Group(group) => {
+                queue.choose(|claim| machine.deliverable(key, group, claim, counts_submitted), &quota)
+            }
             QueueName::Elements(_) if self.pops_held_until.is_some() => return None,
-            QueueName::Elements(kind) => queue.choose_pop(machine.poppable(key, *kind)),
+            QueueName::Elements(kind) => queue.choose_pop(machine.poppable(key, *kind, counts_submitted)),
         })
     }
 

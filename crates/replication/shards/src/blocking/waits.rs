@@ -61,16 +61,6 @@ impl Wait {
         self.parked.iter().all(is_at_leader)
     }
 
-    /// For a woken pop that has submitted its command. Tells the leader so, once `sent` says that the shard's commands have left.
-    pub async fn report_submission<F: Future<Output = ()>>(&self, sent: impl Fn(ShardId) -> F) {
-        for parked in &self.parked {
-            sent(parked.tracker.shard()).await;
-            if let Some(registration) = &parked.registration {
-                registration.submitted();
-            }
-        }
-    }
-
     /// Waits until a condition holds, a leader refuses it, or the deadline passes. May be called again after
     /// [`Wake::Woken`].
     /// Cancelling the call loses nothing.

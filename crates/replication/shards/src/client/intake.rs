@@ -1,13 +1,12 @@
 //! The queue of submissions for a shard's session, and the limits at which it applies backpressure.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::cancellation::Cancellation;
@@ -38,8 +37,6 @@ struct Queue {
     commands: u64,
     /// The commands' size, including those in flight.
     bytes: u64,
-    /// Dropped when the submissions before them have been sent.
-    barriers: Vec<oneshot::Sender<Infallible>>,
     closed: bool,
 }
 
@@ -94,22 +91,6 @@ impl Intake {
         drop(queue);
         self.filled.notify_one();
         submitted
-    }
-
-    /// Resolves when the task has given all earlier submissions to the leader's endpoint.
-    pub(super) fn barrier(&self) -> oneshot::Receiver<Infallible> {
-        let (barrier, passed) = oneshot::channel();
-        self.queue.lock().barriers.push(barrier);
-        self.filled.notify_one();
-        passed
-    }
-
-    /// The task calls this when it has sent all that it has taken.
-    pub(super) fn pass_barriers(&self) {
-        let mut queue = self.queue.lock();
-        if queue.submissions.is_empty() {
-            queue.barriers.clear();
-        }
     }
 
     /// Returns after one or more submissions, and after [`Self::close`].

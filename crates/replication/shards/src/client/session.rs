@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
+use rivermark_raft::Spacing;
 use rivermark_types::NodeId;
 use rivermark_types::limits::{BATCHES_IN_FLIGHT_MAX, SESSION_REFRESH_MS};
 use tokio::sync::watch;
@@ -78,6 +79,9 @@ struct Task {
     backlog: Backlog,
     search: LeaderSearch,
     pace: Pace,
+    spacing: Spacing,
+    /// Set while [`Spacing`] holds the next part back.
+    spaced_until: Option<Instant>,
     in_flight: FuturesUnordered<AnswerFuture>,
     /// Changes of the presumed leader, including those that this session found.
     presumed_leader: watch::Receiver<Option<NodeId>>,
@@ -131,6 +135,8 @@ impl Task {
             window: Window::new(ids.next()),
             search: LeaderSearch::new(&tracker),
             pace: Pace::Streaming,
+            spacing: Spacing::default(),
+            spaced_until: None,
             in_flight: FuturesUnordered::new(),
             presumed_leader: tracker.subscribe(),
             local_leaders: tracker.local_leaders(),
@@ -204,6 +210,7 @@ impl Task {
 
     /// Sends as much as the pace allows. Parts that must be sent again come before new submissions.
     fn send(&mut self) {
+        self.spaced_until = None;
         if self.window.resume() {
             self.backlog.resume(Vec::new());
         }
@@ -224,11 +231,17 @@ impl Task {
                 && self.window.len() < BATCHES_IN_FLIGHT_MAX
                 && !self.window.is_suspended()
             {
+                let now = Instant::now();
+                self.spaced_until = self.spacing.wait_until(self.window.outstanding(), now);
+                if self.spaced_until.is_some() {
+                    return;
+                }
                 let submissions = self.backlog.take_part();
                 if submissions.is_empty() {
-                    return self.intake.pass_barriers();
+                    return;
                 }
-                self.window.push(submissions, Instant::now());
+                self.spacing.note_sent(now);
+                self.window.push(submissions, now);
             } else {
                 return;
             }
@@ -273,10 +286,12 @@ impl Task {
     }
 
     fn answered(&mut self, attempt: Attempt, answer: ProposeAnswer) {
+        let oldest = self.window.oldest();
         match self.window.answered(attempt, answer) {
             Step::Ignore => {}
             Step::Deliver(callers, outcomes) => {
                 self.leader_answered();
+                self.spacing.note_commit(oldest.map_or(Duration::ZERO, |sent| self.active - sent));
                 self.window.release(&outcomes, self.active);
                 self.backlog.deliver(callers, outcomes);
             }
@@ -366,6 +381,9 @@ impl Task {
             at = at.min(self.active + LEADER_SILENCE_TIMEOUT);
         }
         if let Pace::Pausing(until) = self.pace {
+            at = at.min(until);
+        }
+        if let Some(until) = self.spaced_until {
             at = at.min(until);
         }
         if at < self.timer.deadline() || self.timer.is_elapsed() {

@@ -14,6 +14,7 @@ use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use rivermark_types::{EntryId, Stamp};
 use tokio::task::consume_budget;
 
+use super::read_scripts::ReadScripts;
 use super::read_threads::{ReadKind, ReadPermit, ReadThreads};
 use crate::counters::Counters;
 use crate::endpoint::{QueryAnswer, Refusal};
@@ -21,7 +22,7 @@ use crate::endpoint::{QueryAnswer, Refusal};
 /// Which queries a replica answers.
 #[derive(Clone, Copy)]
 pub(crate) enum Effort<'a> {
-    Any(&'a Arc<ReadThreads>),
+    Any(&'a Arc<ReadThreads>, &'a ReadScripts),
     /// Heavy queries, and those that need the disk, are refused.
     Light,
 }
@@ -91,6 +92,22 @@ async fn answer_each(
     let mut outcomes = Vec::with_capacity(queries.len());
     // The machine is released after each query, so that writes need not wait for a series of them.
     for query in queries {
+        if let Query::Script(call) = query {
+            let Effort::Any(threads, scripts) = effort else { return Err(Refusal::Overloaded) };
+            // The size of its reply is known only afterwards.
+            if room == 0 && first == FirstEntry::IfItFits {
+                outcomes.push(Outcome::Integer(0));
+                break;
+            }
+            let outcome = Box::pin(async {
+                scripts.run(replica, stamp, call, threads.admit(ReadKind::Script).await).await
+            })
+            .await;
+            room = room.saturating_sub(outcome.bulk_bytes());
+            first = FirstEntry::IfItFits;
+            outcomes.push(outcome);
+            continue;
+        }
         let weight = replica.with_machine(|machine: &Machine| {
             machine.estimate_bytes(machine.time_at(stamp), query, replica.blobs())
         });
@@ -111,7 +128,7 @@ async fn answer_each(
         let (lookups, outcome) = match is_light.then(|| replica.with_machine(in_memory)).flatten() {
             Some(answered) => answered,
             None => {
-                let Effort::Any(threads) = effort else { return Err(Refusal::Overloaded) };
+                let Effort::Any(threads, _) = effort else { return Err(Refusal::Overloaded) };
                 let kind = match query {
                     _ if is_light => ReadKind::Cold,
                     Query::XRangeByScore(_) => ReadKind::Scan,

@@ -13,7 +13,7 @@ use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, NodeId, S
 use rivermark_wire::peer as wire;
 use tokio::time::Instant;
 
-use crate::endpoint::{GroupWait, PopGrant, PopSource, PopWait, Refusal, WaitCondition, WaitEvent, Wakeup};
+use crate::endpoint::{GroupWait, PopWait, Refusal, WaitCondition, WaitEvent, Wakeup};
 
 /// A message that no node of this version sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,11 +82,12 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
                 })
                 .collect(),
         }),
-        WaitCondition::Pop(wait, since, source) => Condition::Pop(wire::PopWait {
+        WaitCondition::Pop(wait, since) => Condition::Pop(wire::PopWait {
             keys: wait.keys.iter().map(key_to_wire).collect(),
             is_for_sorted_set: wait.kind == ValueType::SortedSet,
             waited_us: since.elapsed().as_micros() as u64,
-            keeps_order: *source != PopSource::Unordered,
+            keeps_order: true,
+            is_move: wait.is_move,
         }),
         WaitCondition::Group(wait) => Condition::Group(wire::GroupWait {
             group: wait.group.as_bytes().clone(),
@@ -100,27 +101,19 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
     wire::Wait { condition: Some(condition) }
 }
 
-pub(crate) fn wakeup_to_wire(Wakeup { reply_bytes, had_to_wait, pop }: Wakeup) -> wire::Woken {
-    wire::Woken {
-        removed_group: None,
-        reply_bytes: reply_bytes as u64,
-        had_to_wait,
-        pop_key: pop.map(|pop| pop.key),
-        must_report: pop.is_some_and(|pop| pop.must_report),
-    }
+pub(crate) fn wakeup_to_wire(Wakeup { reply_bytes, had_to_wait, pop_key }: Wakeup) -> wire::Woken {
+    wire::Woken { removed_group: None, reply_bytes: reply_bytes as u64, had_to_wait, pop_key }
 }
 
 pub(crate) fn event_from_wire(woken: &wire::Woken) -> WaitEvent {
-    let wire::Woken { removed_group, reply_bytes, had_to_wait, pop_key, must_report } = *woken;
+    let wire::Woken { removed_group, reply_bytes, had_to_wait, pop_key } = *woken;
     if let Some(index) = removed_group {
         return WaitEvent::GroupRemoved(index);
     }
-    let pop = pop_key.map(|key| PopGrant { key, must_report });
-    WaitEvent::Woken(Wakeup { reply_bytes: reply_bytes as usize, had_to_wait, pop })
+    WaitEvent::Woken(Wakeup { reply_bytes: reply_bytes as usize, had_to_wait, pop_key })
 }
 
-/// `link` is the number of the link on which the wait has arrived.
-pub(crate) fn condition_from_wire(wait: wire::Wait, link: u64) -> Result<WaitCondition, Malformed> {
+pub(crate) fn condition_from_wire(wait: wire::Wait) -> Result<WaitCondition, Malformed> {
     use wire::wait::Condition;
     match wait.condition.ok_or(Malformed)? {
         Condition::Entries(entries) => {
@@ -134,9 +127,9 @@ pub(crate) fn condition_from_wire(wait: wire::Wait, link: u64) -> Result<WaitCon
             PopWait {
                 keys: wait.keys.into_iter().map(|key| key_from_wire(Some(key))).collect::<Result<_, _>>()?,
                 kind: if wait.is_for_sorted_set { ValueType::SortedSet } else { ValueType::List },
+                is_move: wait.is_move,
             },
             Instant::now().checked_sub(Duration::from_micros(wait.waited_us)).ok_or(Malformed)?,
-            if wait.keeps_order { PopSource::Link(link) } else { PopSource::Unordered },
         )),
         Condition::Group(wait) => Ok(WaitCondition::Group(GroupWait {
             group: GroupName::new(wait.group),
@@ -232,17 +225,17 @@ mod tests {
         };
         let entries = WaitCondition::Entries(vec![(key(3, "s"), EntryId::MAX), (key(0, "t"), EntryId::MIN)]);
         for condition in [entries, group(None), group(Some(0)), group(Some(u64::MAX))] {
-            assert_eq!(condition_from_wire(condition_to_wire(&condition), 1), Ok(condition));
+            assert_eq!(condition_from_wire(condition_to_wire(&condition)), Ok(condition));
         }
     }
 
     #[test]
     fn malformed_conditions_are_rejected() {
-        assert_eq!(condition_from_wire(wire::Wait { condition: None }, 1), Err(Malformed));
+        assert_eq!(condition_from_wire(wire::Wait { condition: None }), Err(Malformed));
         let mut wait = condition_to_wire(&WaitCondition::Entries(vec![(key(3, "s"), EntryId::MAX)]));
         let Some(wire::wait::Condition::Entries(entries)) = &mut wait.condition else { unreachable!() };
         entries.streams[0].key.as_mut().expect("set").database = 16;
-        assert_eq!(condition_from_wire(wait, 1), Err(Malformed));
+        assert_eq!(condition_from_wire(wait), Err(Malformed));
     }
 
     #[test]

@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::{Stream, TryStreamExt};
 use rivermark_commands::batch::Part;
@@ -38,12 +37,11 @@ pub struct PeerOptions {
 pub struct PeerService {
     host: Arc<dyn LeaderEndpoint>,
     options: PeerOptions,
-    links_accepted: AtomicU64,
 }
 
 impl PeerService {
     pub fn new(host: Arc<dyn LeaderEndpoint>, options: PeerOptions) -> Arc<Self> {
-        Arc::new(Self { host, options, links_accepted: AtomicU64::new(0) })
+        Arc::new(Self { host, options })
     }
 
     pub fn grpc(self: &Arc<Self>) -> PeerServer<Self> {
@@ -68,7 +66,6 @@ impl PeerService {
         let queue = Arc::new(AnswerQueue::default());
         let (events, wait_events) = mpsc::unbounded_channel();
         let handler = LinkHandler {
-            number: self.links_accepted.fetch_add(1, Ordering::Relaxed),
             host: Arc::clone(&self.host),
             queue: Arc::clone(&queue),
             guards: HashMap::new(),
@@ -126,7 +123,6 @@ impl Peer for PeerService {
 
 /// Serves the link of one peer.
 struct LinkHandler {
-    number: u64,
     host: Arc<dyn LeaderEndpoint>,
     queue: Arc<AnswerQueue>,
     /// The peer's blocked readers by tag. Dropping a guard cancels the wait.
@@ -168,7 +164,7 @@ impl LinkHandler {
         match request.verb {
             Some(Verb::Propose(propose)) => self.propose(tag, shard, propose).await,
             Some(Verb::Query(query)) => self.query(tag, shard, &query),
-            Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait, self.number) {
+            Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait) {
                 Ok(condition) => {
                     let guard = self.host.park(shard, condition, tag, self.events.clone());
                     self.guards.insert(tag, guard);
@@ -178,11 +174,6 @@ impl LinkHandler {
             Some(Verb::Rearm(_)) => {
                 if let Some(guard) = self.guards.get(&tag) {
                     guard.rearm();
-                }
-            }
-            Some(Verb::Submitted(_)) => {
-                if let Some(guard) = self.guards.get(&tag) {
-                    guard.submitted();
                 }
             }
             Some(Verb::Cancel(_)) => drop(self.guards.remove(&tag)),

@@ -68,8 +68,8 @@ fn check_request(request: wire::Request) {
             assert_eq!(decode_queries(&encode_queries(&queries)), Ok(queries));
         }
         Some(Verb::Wait(wait)) => {
-            let Ok(condition) = condition_from_wire(wait, 1) else { return };
-            assert_eq!(condition_from_wire(condition_to_wire(&condition), 1), Ok(condition));
+            let Ok(condition) = condition_from_wire(wait) else { return };
+            assert_eq!(condition_from_wire(condition_to_wire(&condition)), Ok(condition));
         }
         _ => {}
     }

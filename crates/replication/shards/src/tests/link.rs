@@ -23,8 +23,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use super::leaders::{add, key};
 use crate::counters::Counters;
 use crate::endpoint::{
-    LeaderEndpoint, PopGrant, ProposeAnswer, QueryAnswer, Refusal, Registration, TaggedWaitEvent,
-    WaitCondition, WaitControl, WaitEvent, WaitGuard, WaiterId, Wakeup,
+    LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, Registration, TaggedWaitEvent, WaitCondition,
+    WaitControl, WaitEvent, WaitGuard, WaiterId, Wakeup,
 };
 use crate::link::peer::{PeerOptions, PeerService};
 use crate::link::{LinkOptions, Links};
@@ -49,10 +49,6 @@ struct Control(Arc<Host>);
 impl WaitControl for Control {
     fn rearm(&self, waiter: WaiterId) {
         self.0.note(format!("rearm {}", waiter.0));
-    }
-
-    fn submitted(&self, waiter: WaiterId) {
-        self.0.note(format!("submitted {}", waiter.0));
     }
 
     fn cancel(&self, waiter: WaiterId) {
@@ -241,8 +237,7 @@ async fn waits_are_woken_rearmed_moved_and_cancelled() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let waits = std::mem::take(&mut *peers.host.waits.lock());
-    let wakeup =
-        Wakeup { reply_bytes: 7, had_to_wait: true, pop: Some(PopGrant { key: 2, must_report: true }) };
+    let wakeup = Wakeup { reply_bytes: 7, had_to_wait: true, pop_key: Some(2) };
     waits[0].1.send((waits[0].0, WaitEvent::Woken(wakeup))).expect("listened to");
     assert_eq!(first.event().await, WaitEvent::Woken(wakeup));
     first.rearm();

@@ -11,13 +11,15 @@ use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
 use crate::blocking::waiters::{MachineView, Waiters};
-use crate::endpoint::{GroupWait, PopSource, PopWait, WaitCondition, WaiterId};
+use crate::endpoint::{GroupWait, PopWait, WaitCondition, WaiterId};
 
 /// A model in which streams are counters: entry n has the id n-0, and a group has received all entries up to its cursor.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     pub(super) all: BTreeMap<StreamKey, Stream>,
     list_lengths: BTreeMap<StreamKey, u64>,
+    /// The items of submitted pushes, for any key.
+    pushed: u64,
     /// Milliseconds since 1970.
     pub(super) now: u64,
 }
@@ -37,8 +39,9 @@ pub(super) struct Group {
 }
 
 impl MachineView for Streams {
-    fn poppable(&self, key: &StreamKey, kind: ValueType) -> Option<u64> {
-        Some(self.list_lengths.get(key).copied().filter(|_| kind == ValueType::List).unwrap_or(0))
+    fn poppable(&self, key: &StreamKey, kind: ValueType, counts_submitted: bool) -> Option<u64> {
+        let pushed = if counts_submitted { self.pushed } else { 0 };
+        Some(pushed + self.list_lengths.get(key).copied().filter(|_| kind == ValueType::List).unwrap_or(0))
     }
 
     fn quota(&self, _: &StreamKey, _: &GroupWait) -> u64 {
@@ -339,7 +342,7 @@ fn pops_wake_in_the_order_of_arrival_and_only_for_their_elements() {
     let mut streams = Streams::default();
     for kind in [ValueType::SortedSet, ValueType::List, ValueType::List, ValueType::List] {
         let (_, woken) = waiters.register(
-            WaitCondition::Pop(PopWait { keys: vec![key(0)], kind }, Instant::now(), PopSource::Local),
+            WaitCondition::Pop(PopWait { keys: vec![key(0)], kind, is_move: false }, Instant::now()),
             &streams,
             soon(),
         );
@@ -359,40 +362,39 @@ fn pops_that_come_from_another_leader_wake_in_their_old_order() {
     let now = Instant::now();
     waiters.hold_pops(now);
     for waited_s in [1, 3, 2] {
-        let wait = PopWait { keys: vec![key(0)], kind: ValueType::List };
+        let wait = PopWait { keys: vec![key(0)], kind: ValueType::List, is_move: false };
         let since = now - Duration::from_secs(waited_s);
-        let (_, woken) =
-            waiters.register(WaitCondition::Pop(wait, since, PopSource::Local), &streams, soon());
+        let (_, woken) = waiters.register(WaitCondition::Pop(wait, since), &streams, soon());
         assert_eq!(ids_of(woken), NOBODY);
     }
     assert_eq!(waiters.next_overdue(), Some(now));
     assert_eq!(ids_of(waiters.expire(now, &streams, soon())), [2, 3, 1]);
 }
 
-fn pop_from(source: PopSource) -> WaitCondition {
-    WaitCondition::Pop(PopWait { keys: vec![key(1), key(0)], kind: ValueType::List }, Instant::now(), source)
+fn pop_or_move(is_move: bool) -> WaitCondition {
+    WaitCondition::Pop(PopWait { keys: vec![key(1), key(0)], kind: ValueType::List, is_move }, Instant::now())
 }
 
 #[test]
-fn pops_of_one_router_wake_together_and_those_of_the_next_when_these_are_submitted() {
-    use PopSource::{Link, Local, Unordered};
+fn the_oldest_pops_wake_together() {
     let mut waiters = Waiters::default();
     let mut streams = Streams::default();
-    for source in [Local, Local, Link(1), Unordered, Unordered, Local, Local] {
-        waiters.register(pop_from(source), &streams, soon());
+    for _ in 0..5 {
+        waiters.register(pop_or_move(false), &streams, soon());
     }
-    streams.list_lengths.insert(key(0), 6);
-    assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [1, 2]);
-    assert_eq!(waiters.pop_grant(WaiterId(1)).map(|grant| (grant.key, grant.must_report)), Some((1, true)));
-    for (submitted, woken) in [(2, &NOBODY[..]), (1, &[3]), (3, &[4])] {
-        assert_eq!(ids_of(waiters.submitted(WaiterId(submitted), &streams, soon())), woken);
-    }
-    // A router of an earlier release reports nothing, so the next pop waits until this one is served.
-    for (served, woken) in [(4, 5), (5, 6)] {
-        *streams.list_lengths.get_mut(&key(0)).expect("inserted") -= 1;
-        assert_eq!(ids_of(waiters.cancel(WaiterId(served), &streams, soon())), [woken]);
-    }
-    assert!(!waiters.pop_grant(WaiterId(6)).expect("woken").must_report, "no element is left for the last");
+    streams.list_lengths.insert(key(0), 4);
+    assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [1, 2, 3, 4]);
+    assert_eq!([1, 5].map(|id| waiters.granted_key(WaiterId(id))), [Some(1), None]);
+}
+
+#[test]
+fn moves_wake_for_a_submitted_push_unless_a_plain_pop_waits() {
+    let mut waiters = Waiters::default();
+    let mut streams = Streams::default();
+    let [_, plain] = [true, false].map(|is_move| waiters.register(pop_or_move(is_move), &streams, soon()).0);
+    streams.pushed = 2;
+    assert_eq!(ids_of(waiters.offer(&key(0), &streams, soon())), NOBODY);
+    assert_eq!(ids_of(waiters.cancel(plain, &streams, soon())), [1]);
 }
 
 #[test]
@@ -400,7 +402,7 @@ fn no_more_pops_than_the_limit_are_woken_at_once() {
     let mut waiters = Waiters::default();
     let mut streams = Streams::default();
     for _ in 0..=POPS_WOKEN_MAX {
-        waiters.register(pop_from(PopSource::Local), &streams, soon());
+        waiters.register(pop_or_move(false), &streams, soon());
     }
     streams.list_lengths.insert(key(0), 2 * POPS_WOKEN_MAX);
     assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))).len() as u64, POPS_WOKEN_MAX);

@@ -122,7 +122,7 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
                     if !self.end_deferral(&waited) {
                         return None;
                     }
-                    let result = self.submit(attempt(), &waited, current).await;
+                    let result = self.submit(attempt()).await;
                     self.has_found_nothing |= result.is_ok();
                     if let Some(answer) = answer_after(waited, result) {
                         return Some(answer);
@@ -164,27 +164,18 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
         !self.reader.client.is_gone() || mutants::is_on(Mutant::AttemptForGoneClient)
     }
 
-    /// Runs an attempt. Newer readers of this node proceed as soon as its command is submitted, and those of other nodes as soon as
-    /// the leader has it.
-    async fn submit<T>(&self, attempt: impl Future<Output = T>, waited: &WaitResult, wait: &Wait) -> T {
+    /// Runs an attempt. Newer readers of this node proceed as soon as its command is submitted.
+    async fn submit<T>(&self, attempt: impl Future<Output = T>) -> T {
         let mut attempt = pin!(attempt);
         // The first poll submits the command, unless the group must first be checked on several shards.
         let answer = attempt.as_mut().now_or_never();
         if let Some(waiter) = &self.waiter {
             waiter.submitted();
         }
-        if let Some(answer) = answer {
-            return answer;
+        match answer {
+            Some(answer) => answer,
+            None => attempt.await,
         }
-        if let WaitResult::Woken(Wakeup { pop: Some(pop), .. }) = waited
-            && pop.must_report
-        {
-            tokio::select! {
-                answer = &mut attempt => return answer,
-                () = wait.report_submission(|shard| self.shards.clients.sent(shard)) => {}
-            }
-        }
-        attempt.await
     }
 
     async fn wait_once(&mut self, wait: &mut Wait, planned: &Topology) -> WaitResult {
@@ -219,12 +210,12 @@ impl<'a, 'r> BlockedRead<'a, 'r> {
             let reserved = client.budget.reserve(WRITE_REPLY_COPIES * wait.reply_bytes()).await;
             *client.reserved.lock() = reserved;
             detect_disconnect().await;
-            if let (Some(waiter), WaitResult::Woken(Wakeup { pop: Some(pop), .. })) = (waiter, &waited) {
+            if let (Some(waiter), WaitResult::Woken(Wakeup { pop_key: Some(key), .. })) = (waiter, &waited) {
                 if mutants::is_on(Mutant::RaceWokenPops) {
                     // The simulation's one thread would run the pops in order. Several threads do not.
                     tokio::time::sleep(Duration::from_millis(rand::random_range(0..5))).await;
                 } else {
-                    let _ = timeout(OLDER_POP_TIMEOUT, waiter.wait_for_older(pop.key as usize)).await;
+                    let _ = timeout(OLDER_POP_TIMEOUT, waiter.wait_for_older(*key as usize)).await;
                 }
             }
             waited

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rivermark_commands::script::KillSwitch;
 use rivermark_commands::{
-    BlobResult, Blobs, InFlight, MissingBlob, PrefetchPlan, ScriptRunner, StateMachine, Substitute, Tiered,
-    Unreadable,
+    BlobResult, Blobs, EvaluatedBatch, InFlight, MissingBlob, PrefetchPlan, ScriptRunner, StateMachine,
+    Substitute, Tiered, Unreadable,
 };
 use rivermark_tasks::mutants::{self, Mutant};
-use rivermark_tasks::{offload, spawn};
+use rivermark_tasks::{drop_in_background, offload, spawn};
 use rivermark_tiering::Fetcher;
 use rivermark_tiering::{EntryBlobs, MachineCell, ReplicaHistory};
 use tokio::time::{Instant, timeout};
@@ -25,6 +26,9 @@ const REPAIR_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The batch for deadlines counts as in flight until a moment after it is applied.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A copy that has run scripts shares less and less memory with the machine, so a new one replaces it after this time.
+const KEPT_COPY_AGE_MAX: Duration = Duration::from_millis(100);
 
 type Attempt<T> =
     dyn Fn(&dyn StateMachine, &[InFlight], &Unreadable, &dyn Blobs) -> BlobResult<T> + Send + Sync;
@@ -50,6 +54,9 @@ pub(crate) struct Preflight {
     /// The end of the log when this node became the leader. What those log entries do is known only once they are applied.
     inherited_next: u64,
     checks: u64,
+    /// The machine behind the last batch with scripts, so that the next one need not apply the batches in flight again.
+    kept: Option<Box<dyn StateMachine>>,
+    kept_since: Instant,
 }
 
 /// While this guard exists, the queue reports that the proposer is reading for a batch.
@@ -103,11 +110,21 @@ impl Preflight {
             numbers: Vec::new(),
             inherited_next: 0,
             checks: 0,
+            kept: None,
+            kept_since: Instant::now(),
         }
     }
 
     pub(super) fn begin_term(&mut self, log_next: u64) {
         self.inherited_next = log_next;
+        self.drop_kept_copy();
+    }
+
+    pub(super) fn drop_kept_copy(&mut self) {
+        if let Some(kept) = self.kept.take() {
+            drop_in_background(kept);
+        }
+        self.kept_since = Instant::now();
     }
 
     pub(super) fn forget_answered(&mut self) {
@@ -195,16 +212,25 @@ impl Preflight {
         let runner = self.scripts.clone()?;
         let kill_switch = Arc::default();
         let _running = RunningScripts::begin(Arc::clone(&self.queue), Arc::clone(&kill_switch));
-        self.try_on_fork(Arc::new(move |fork, earlier, unreadable, blobs| {
+        if self.kept_since.elapsed() > KEPT_COPY_AGE_MAX {
+            self.drop_kept_copy();
+        }
+        let kept = Mutex::new(self.kept.take());
+        let evaluated = self.try_on_fork(Arc::new(move |fork, earlier, unreadable, blobs| {
+            let kept = kept.lock().take();
             let run = |machine: &dyn StateMachine| {
-                runner.evaluate(machine, &payload, unreadable, blobs, &kill_switch).map(Scripts::Ran)
+                runner.evaluate(machine, &payload, unreadable, blobs, &kill_switch).map(Some)
             };
             if earlier.is_empty() || mutants::is_on(Mutant::AcceptMisplacedScript) {
                 return run(fork);
             }
-            fork.fork_behind(earlier, blobs).map_or(Ok(Scripts::MustWait), |behind| run(&*behind))
-        }))
-        .await
+            fork.fork_behind(earlier, kept, blobs).map_or(Ok(None), |behind| run(&*behind))
+        }));
+        let Some(EvaluatedBatch { payload, after }) = evaluated.await? else {
+            return Some(Scripts::MustWait);
+        };
+        self.kept = after;
+        Some(Scripts::Ran(payload))
     }
 
     /// Repeats an attempt on another thread, until each blob that it needs is repaired or known to be unreadable.

@@ -22,6 +22,7 @@ use crate::error::ProposeError;
 use crate::replica::leadership::Leadership;
 use crate::replica::propose::linger::{Announced, Counted, ExpectedBatch, NodeLoad, PendingParts};
 use crate::replica::propose::plan::{BatchSize, Refusals, Situation};
+use crate::replica::propose::spacing::Spacing;
 use crate::type_config::ClientWriteResult;
 
 /// A part as it is stored in a batch. Clones share the bytes.
@@ -80,6 +81,7 @@ pub(crate) struct QueueState {
     commands: usize,
     expected: ExpectedBatch,
     announced: Option<Announced>,
+    spacing: Spacing,
     stopped: bool,
     /// The deadline of each [`super::pause::WritePause`].
     pub(crate) pauses: Vec<Instant>,
@@ -291,13 +293,14 @@ impl QueueState {
     pub(crate) fn situation(&self, leads: bool, deadline_passed: bool, is_expiring: bool) -> Situation {
         let now = Instant::now();
         let last_refused = self.refused.last_key_value();
+        let announced = self.announced.and_then(|announced| announced.linger_until(self.commands, now));
         Situation {
             now,
             leads,
             deadline_passed,
             is_expiring,
             has_waiting: !self.waiting.is_empty(),
-            linger_until: self.announced.and_then(|announced| announced.linger_until(self.commands, now)),
+            linger_until: announced.max(self.spacing.wait_until(self.in_flight.len(), now)),
             in_flight: self.in_flight.len(),
             refusals: last_refused.map(|(last, _)| Refusals {
                 last: *last,
@@ -321,6 +324,7 @@ impl QueueState {
         let in_flight: usize =
             self.in_flight.values().flatten().map(|waiting| waiting.part.count as usize).sum();
         self.expected = ExpectedBatch { commands: self.commands + in_flight, on_node, commit_time };
+        self.spacing.note_commit(commit_time);
     }
 
     /// Moves as many waiting parts as fit into one batch, and returns them.
@@ -346,6 +350,7 @@ impl QueueState {
             "only waiting parts are counted"
         );
         self.announced = None;
+        self.spacing.note_sent(Instant::now());
         parts
     }
 

@@ -100,6 +100,7 @@ impl Proposer {
                 Wake::Work => tokio::task::yield_now().await,
                 Wake::Heartbeat => {
                     self.preflight.forget_answered();
+                    self.preflight.drop_kept_copy();
                     self.send_heartbeats().await;
                 }
                 Wake::Deadlines => timer.check_at = None,

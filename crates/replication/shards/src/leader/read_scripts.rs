@@ -1,0 +1,80 @@
+//! Runs read-only scripts as queries: each on a clone and on a thread of its own, without a log entry.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rivermark_commands::command::ScriptCall;
+use rivermark_commands::script::KillSwitch;
+use rivermark_commands::{Blobs, Outcome, Rejection};
+use rivermark_raft::mutants::{self, Mutant};
+use rivermark_raft::{KILLABLE_AFTER, Replica};
+use rivermark_script::Runner;
+use rivermark_stream::Machine;
+use rivermark_types::{ShardId, Stamp};
+use tokio::time::Instant;
+
+use super::read_threads::ReadPermit;
+
+pub(crate) struct ReadScripts {
+    runner: Arc<Runner>,
+    running: Mutex<Vec<(ShardId, Instant, Arc<KillSwitch>)>>,
+}
+
+/// If it is dropped early, nobody needs the script's result.
+struct Running<'a>(&'a ReadScripts, Arc<KillSwitch>);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.1.cancel();
+        self.0.running.lock().retain(|(.., other)| !Arc::ptr_eq(other, &self.1));
+    }
+}
+
+impl ReadScripts {
+    pub(crate) fn new(runner: Arc<Runner>) -> Self {
+        Self { runner, running: Mutex::default() }
+    }
+
+    pub(crate) async fn run(
+        &self,
+        replica: &Replica,
+        stamp: Stamp,
+        call: &ScriptCall,
+        permit: ReadPermit,
+    ) -> Outcome {
+        if !call.is_read_only {
+            return Outcome::Rejected(Rejection::Skipped);
+        }
+        let kill_switch = Arc::<KillSwitch>::default();
+        self.running.lock().push((replica.shard(), Instant::now(), Arc::clone(&kill_switch)));
+        let _running = Running(self, Arc::clone(&kill_switch));
+        let (clone, blobs) = replica.with_pinned(Machine::clone);
+        let (runner, call) = (Arc::clone(&self.runner), call.clone());
+        // The clone is dropped on that thread, because it may hold the last reference to large keys.
+        let run = move |clone: &mut Option<Machine>, blobs: &dyn Blobs| {
+            let Some(mut clone) = clone.take() else { return Ok(None) };
+            let now = clone.time_at(stamp);
+            Ok(runner.read(&mut clone, now, &call, &permit.watch(blobs), &kill_switch).ok())
+        };
+        match blobs.read(Some(clone), run).await {
+            Ok((_, Some(read))) if read.has_written && !mutants::is_on(Mutant::ReadTimeWithoutLog) => {
+                Outcome::Rejected(Rejection::Postponed)
+            }
+            Ok((_, Some(read))) => read.outcome,
+            // The proposer repairs the entries that could not be read, or reports them.
+            Ok((_, None)) | Err(_) => Outcome::Rejected(Rejection::Skipped),
+        }
+    }
+
+    /// Ends the long scripts of a shard, and returns whether there was one.
+    pub(crate) fn kill(&self, shard: ShardId) -> bool {
+        let running = self.running.lock();
+        let long = running.iter().filter(|(of, since, _)| *of == shard && since.elapsed() >= KILLABLE_AFTER);
+        long.filter(|(.., kill_switch)| kill_switch.kill()).count() > 0
+    }
+
+    /// Whether any runs. They all end by themselves.
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.running.lock().is_empty()
+    }
+}
