@@ -84,7 +84,9 @@ fn load_value(
 ) -> Result<Outcome, Rejection> {
     let value = change.keyspace.value(&load.key).cloned().unwrap_or_else(|| Value::empty(kind));
     let adds_up = |value: &Value| load.totals.is_none_or(|totals| totals.entries == value.length() as u64);
-    if change.version() < records_version(&load.records) {
+    if change.version() < versions::FIELD_DEADLINES
+        && records_version(&load.records) >= versions::FIELD_DEADLINES
+    {
         return Err(Rejection::PayloadInvalid);
     }
     let held = record_count_of(&value);

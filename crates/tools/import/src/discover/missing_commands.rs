@@ -59,6 +59,6 @@ mod tests {
             [("get", 9), ("geoadd", 3), ("JSON.SET", 2), ("sort", 0), ("psync", 1), ("cluster|meet", 1)];
         let info =
             rows.map(|(name, calls)| (format!("cmdstat_{name}"), format!("calls={calls},usec=5"))).into();
-        assert_eq!(missing(&info).collect::<Vec<_>>(), [("geoadd", 3), ("json.set", 2)]);
+        assert_eq!(missing(&info).collect::<Vec<_>>(), [("json.set", 2), ("geoadd", 3)]);
     }
 }
