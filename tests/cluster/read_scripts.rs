@@ -1,6 +1,6 @@
 //! Read-only scripts are reads.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rivermark_tests::cluster::text_of;
 use rivermark_tests::keys::{is_error, pipeline, run, words};
@@ -76,4 +76,39 @@ fn a_long_one_holds_up_no_write_and_can_be_killed() {
     assert_eq!(run(other, "INCR count"), Reply::Integer(1));
     assert_eq!(text_of(&run(other, "SCRIPT KILL")), "OK");
     assert!(is_error(&reader.reply().expect("a reply"), "ERR Script killed"));
+}
+
+#[test]
+fn slow_ones_hold_up_none_of_another_shard() {
+    let cluster = Cluster::start_with(1, 2, "script-timeout-ms = 5000");
+    let other = &mut cluster.connect(0);
+    let endless = "while(redis.call('EXISTS',KEYS[1])==1)do(tostring)(1)end";
+    let (slow, quick) = (format!("EVAL_RO {endless} 1 a"), format!("EVAL_RO {GET} 1 b"));
+    pipeline(other, &[slow.clone(), quick.clone(), "SET a v".to_owned(), "SET b v".to_owned()]);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut readers = Vec::from_iter((0..cores + 2).map(|_| cluster.connect(0)));
+    for reader in &mut readers {
+        reader.send(&encode(&words(&slow))).expect("sent");
+    }
+    std::thread::sleep(Duration::from_millis(300));
+    let began = Instant::now();
+    assert_eq!(text_of(&run(other, &quick)), "v");
+    assert!(began.elapsed() < Duration::from_secs(4), "it has waited for a script that runs for 5 s");
+}
+
+#[test]
+fn those_without_keys_follow_their_first_key_when_the_only_shard_is_split() {
+    let cluster = Cluster::start(1, 1);
+    let script = "return(redis.call('EXISTS',ARGV[1]))";
+    let lines = Vec::from_iter((0..20).map(|key| format!("EVAL_RO {script} 0 key-{key}")));
+    for shards in ["3", "1", "4"] {
+        std::thread::scope(|scope| {
+            let resharding = scope.spawn(|| cluster.operate(&["reshard", shards, "--force"]));
+            let reader = &mut cluster.connect(0);
+            while !resharding.is_finished() {
+                assert_eq!(pipeline(reader, &lines), vec![Reply::Integer(0); lines.len()]);
+            }
+            assert!(resharding.join().expect("it ends").status.success());
+        });
+    }
 }

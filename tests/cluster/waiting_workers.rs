@@ -201,8 +201,11 @@ fn a_push_that_is_refused_leaves_a_move_waiting() {
     let leader = leader(&cluster);
     let [worker, producer] = &mut [leader, leader].map(|node| cluster.connect(node));
     block(&cluster, worker, "BLMOVE jobs taken LEFT LEFT 0", 1);
-    run(producer, "SET jobs text");
-    assert!(is_error(&run(producer, "LPUSH jobs refused"), "WRONGTYPE"));
+    let replies = pipeline(producer, &["SET jobs text".to_owned(), "LPUSH jobs refused".to_owned()]);
+    assert!(is_error(&replies[1], "WRONGTYPE"));
+    cluster.wait_until("the move waits again", |it| {
+        it.metric(leader, "rivermark_blocked_readers_parked") == 1.0
+    });
     run(producer, "DEL jobs");
     run(producer, "LPUSH jobs job");
     assert_eq!(text_of(&worker.reply().expect("a job")), "job");

@@ -26,6 +26,7 @@ pub async fn check(nodes: u64) -> Finding {
         let node = first % nodes + 1;
         let findings = [
             serve_burst(nodes, first).await?,
+            serve_pops_and_moves(node).await?,
             read_after_deletion(node).await?,
             leave_while_deferred(node).await?,
         ];
@@ -60,6 +61,34 @@ async fn serve_burst(nodes: u64, first: u64) -> Finding {
     served.sort_by_key(|(node, _)| *node);
     Ok((!served.is_sorted_by(|one, next| one < next))
         .then(|| format!("the workers of each node got the jobs {served:?}")))
+}
+
+/// Moves are woken earlier than pops. Pushes that are in flight behind each other must serve both, once each.
+async fn serve_pops_and_moves(node: u64) -> Finding {
+    let pop = ["BLPOP", "{mixed}", "0"].as_slice();
+    let shift = ["BLMOVE", "{mixed}", "{mixed}:taken", "LEFT", "LEFT", "0"].as_slice();
+    let (mut workers, mut producers) = (Vec::new(), Vec::new());
+    for wait in [pop, shift, shift, pop, shift] {
+        let mut worker = connect(node).await?;
+        worker.send(&encode(wait)).await?;
+        sleep(BLOCK_TIME).await;
+        workers.push(worker);
+        producers.push(connect(node).await?);
+    }
+    let jobs = Vec::from_iter((0..workers.len()).map(|job| job.to_string()));
+    for (producer, job) in producers.iter_mut().zip(&jobs) {
+        producer.send(&encode(&["RPUSH", "{mixed}", job])).await?;
+        sleep(Duration::from_millis(1)).await;
+    }
+    let mut served = Vec::new();
+    for worker in &mut workers {
+        let Ok(reply) = timeout(SERVED_WITHIN, worker.reply()).await else { break };
+        let reply = reply?;
+        served.extend(reply.text().or_else(|| reply.items().last().and_then(Wire::text)));
+    }
+    served.sort();
+    ask(&mut connect(node).await?, &["DEL", "{mixed}:taken"]).await?;
+    Ok((served != jobs).then(|| format!("blocked pops and moves got the jobs {served:?}")))
 }
 
 /// Makes a connection wait for a read, so that it defers the same read next time.

@@ -84,7 +84,7 @@ impl ShardHost {
         let on_refusal = Box::new(move |refusal| counting.refused_scripts.record(refusal));
         let scripts = Arc::new(Runner::new(script_clocks(), on_refusal));
         Arc::new(Self {
-            read_scripts: Arc::new(ReadScripts::new(Arc::clone(&scripts))),
+            read_scripts: Arc::new(ReadScripts::new(Arc::clone(&scripts), cores())),
             scripts,
             messages: Arc::default(),
             points: Arc::default(),

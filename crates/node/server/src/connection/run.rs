@@ -30,7 +30,7 @@ use crate::execute::blocking::FirstAttempt;
 use crate::execute::pubsub::published;
 use crate::execute::refused_adds::RefusedAdds;
 use crate::execute::task::{Merged, ReplyContext};
-use crate::execute::{encode, transaction};
+use crate::execute::{encode, scripts, transaction};
 use crate::node::Node;
 use crate::telemetry::Telemetry;
 use crate::telemetry::stats::Stats;
@@ -285,7 +285,7 @@ impl FinishedRun {
         let source = &mut self.replies[self.written].source;
         if let Source::Again(query) = source {
             let result = match Query::clone(query) {
-                Query::Script(call) => Box::pin(shards.run_script(call)).await,
+                Query::Script(call) => Box::pin(scripts::propose(shards, Command::Script(call))).await,
                 query => shards.query(query).await,
             };
             *source = result.map_or_else(Answer::from, Answer::Outcome).into();

@@ -25,7 +25,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::{Acknowledgement, GroupReadFrom, MultiKeyWrite, ReadBudget, XReadGroup};
 use rivermark_commands::outcome::StreamsRead;
 use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
-use rivermark_commands::{Command, Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup};
 use rivermark_router::slices::finish_read;
@@ -184,7 +184,19 @@ pub async fn pop(
     };
     let waiter = shards.local_waiters.join(&wait);
     let waiting = BlockedRead::new(shards, &mut reader, deadline).competing(&waiter, id(), None);
-    waiting.until_answered(conditions, attempt).await
+    waiting.until_answered(conditions, || attempt_woken_pop(shards, &write)).await
+}
+
+/// A move that is woken early may find that its push was refused, because the key has another type. As in Redis, it goes on waiting.
+async fn attempt_woken_pop(shards: &Shards, write: &MultiKeyWrite) -> Result<Outcome, ReplyError> {
+    Ok(match (shards.propose(Command::MultiKey(Box::new(write.clone()))).await?, write) {
+        (Outcome::Rejected(Rejection::WrongType(key)), MultiKeyWrite::MoveItem { from, .. })
+            if key == *from =>
+        {
+            Outcome::Nil
+        }
+        (outcome, _) => outcome,
+    })
 }
 
 pub fn pop_wait(write: &MultiKeyWrite) -> PopWait {

@@ -150,9 +150,10 @@ pub async fn perform(
             );
         }
         Task::FindScript(pending) => answer(
-            Box::pin(async { scripts::propose(node, scripts::resolve(node, *pending).await?).await }).await,
+            Box::pin(async { scripts::propose(&node.shards, scripts::resolve(node, *pending).await?).await })
+                .await,
         ),
-        Task::RouteScript(command) => answer(Box::pin(scripts::propose(node, command)).await),
+        Task::RouteScript(command) => answer(Box::pin(scripts::propose(&node.shards, command)).await),
         Task::SetStrings(command) => Box::pin(transaction::propose_alone(node, client, command)).await,
         Task::KeyspaceScan(command) => Box::pin(scan::execute(shards, command)).await,
         Task::Node(command) => Box::pin(node_command::execute(node, client, command)).await,

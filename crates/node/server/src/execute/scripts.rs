@@ -18,6 +18,7 @@ use super::task::PendingScript;
 use crate::clients::Client;
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::invalid_script;
+use crate::cluster::shards::Shards;
 use crate::node::Node;
 
 /// How often a script without keys is sent on to the shard of its first key. That may change from run to run.
@@ -134,13 +135,13 @@ pub fn command(
 ///
 /// # Errors
 /// The keys are on several shards, or the shard could not be reached in time.
-pub async fn propose(node: &Node, mut command: Command) -> Result<Outcome, ReplyError> {
+pub async fn propose(shards: &Shards, mut command: Command) -> Result<Outcome, ReplyError> {
     let mut key = None;
     for _ in 0..=REDIRECTS_MAX {
-        route(&mut command, key, &node.cluster.topology());
+        route(&mut command, key, &shards.topology());
         let outcome = match command.clone() {
-            Command::Script(call) => node.shards.run_script(call).await?,
-            transaction => node.shards.propose(transaction).await?,
+            Command::Script(call) => shards.run_script(call).await?,
+            transaction => shards.propose(transaction).await?,
         };
         match outcome {
             Outcome::Rejected(Rejection::ScriptCrossesShards { first_key: Some(first) }) => key = Some(first),

@@ -194,7 +194,9 @@ async fn plan_and_apply(
             transaction.keys(),
             &node.cluster.topology(),
         );
-        return match Box::pin(scripts::propose(node, Command::Transaction(transaction.clone()))).await? {
+        return match Box::pin(scripts::propose(&node.shards, Command::Transaction(transaction.clone())))
+            .await?
+        {
             Outcome::Transaction(outcomes) => {
                 note_colocation(node, transaction);
                 Ok(outcomes)

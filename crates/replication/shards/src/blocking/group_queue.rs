@@ -33,6 +33,8 @@ pub(super) struct GroupQueue {
     waiting: BTreeMap<Claim, BTreeMap<WaiterId, u64>>,
     /// The waiters that leave no trace of what they take: readers with NOACK, and pops that are no moves.
     consuming: BTreeSet<WaiterId>,
+    /// Those that hold a grant instead. One that was woken early could take their committed entry, and leave them one that is not.
+    consuming_granted: BTreeSet<WaiterId>,
     /// The pops, each with the instant at which it began to wait. A queue has either these or readers.
     pops: BTreeSet<(Instant, WaiterId)>,
     granted: BTreeMap<WaiterId, Grant>,
@@ -90,7 +92,7 @@ impl GroupQueue {
     }
 
     pub fn has_consuming_waiter(&self) -> bool {
-        !self.consuming.is_empty()
+        !self.consuming.is_empty() || !self.consuming_granted.is_empty()
     }
 
     /// The readers that have not been woken.
@@ -136,6 +138,9 @@ impl GroupQueue {
 
     pub fn hold(&mut self, id: WaiterId, grant: Grant) {
         self.granted.insert(id, grant);
+        if self.consuming.remove(&id) {
+            self.consuming_granted.insert(id);
+        }
     }
 
     /// How many readers wait or hold a grant.
@@ -146,6 +151,7 @@ impl GroupQueue {
 
     pub fn release(&mut self, id: WaiterId) {
         self.granted.remove(&id);
+        self.consuming_granted.remove(&id);
     }
 
     /// The CLAIMs of the waiting readers.

@@ -93,16 +93,13 @@ async fn answer_each(
     // The machine is released after each query, so that writes need not wait for a series of them.
     for query in queries {
         if let Query::Script(call) = query {
-            let Effort::Any(threads, scripts) = effort else { return Err(Refusal::Overloaded) };
+            let Effort::Any(_, scripts) = effort else { return Err(Refusal::Overloaded) };
             // The size of its reply is known only afterwards.
             if room == 0 && first == FirstEntry::IfItFits {
                 outcomes.push(Outcome::Integer(0));
                 break;
             }
-            let outcome = Box::pin(async {
-                scripts.run(replica, stamp, call, threads.admit(ReadKind::Script).await).await
-            })
-            .await;
+            let outcome = Box::pin(scripts.run(replica, stamp, call)).await;
             room = room.saturating_sub(outcome.bulk_bytes());
             first = FirstEntry::IfItFits;
             outcomes.push(outcome);

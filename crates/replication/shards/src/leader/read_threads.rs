@@ -24,7 +24,6 @@ pub(crate) enum ReadKind {
     Heavy,
     /// XRANGEBYSCORE, which may read a whole stream for a few entries. `maxmemory-clients` does not limit how many there are.
     Scan,
-    Script,
 }
 
 /// The limits for one [`ReadKind`].
@@ -34,7 +33,7 @@ struct Pool {
 }
 
 pub(crate) struct ReadThreads {
-    pools: [Pool; 4],
+    pools: [Pool; 3],
     /// How many reads have a thread.
     running: AtomicUsize,
     progress_at: Mutex<Option<Instant>>,
@@ -56,7 +55,7 @@ impl ReadThreads {
         };
         let turns = (cores / 2).max(2);
         Self {
-            pools: [pool(32, 32), pool(64, turns), pool(8, turns / 2), pool(32, turns)],
+            pools: [pool(32, 32), pool(64, turns), pool(8, turns / 2)],
             running: AtomicUsize::new(0),
             progress_at: Mutex::default(),
         }

@@ -398,6 +398,18 @@ fn moves_wake_for_a_submitted_push_unless_a_plain_pop_waits() {
 }
 
 #[test]
+fn a_move_does_not_wake_early_until_a_woken_pop_is_served() {
+    let mut waiters = Waiters::default();
+    let mut streams = Streams::default();
+    let [plain, _] = [false, true].map(|is_move| waiters.register(pop_or_move(is_move), &streams, soon()).0);
+    streams.list_lengths.insert(key(0), 1);
+    streams.pushed = 1;
+    assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [1]);
+    streams.list_lengths.clear();
+    assert_eq!(ids_of(waiters.cancel(plain, &streams, soon())), [2]);
+}
+
+#[test]
 fn no_more_pops_than_the_limit_are_woken_at_once() {
     let mut waiters = Waiters::default();
     let mut streams = Streams::default();
