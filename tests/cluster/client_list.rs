@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use rivermark_tests::keys::{exec, is_error, run};
+use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
 
 use crate::cluster::history::stream::ok;
@@ -45,7 +46,7 @@ fn clients_of_all_nodes_and_routers_are_listed_unblocked_and_closed() {
 
     let mut admin = Connection::open(ports[3]).expect("it listens");
     for (connection, id) in &mut workers {
-        connection.send(&["BLPOP", "jobs", "0"]).expect("sent");
+        connection.send(&encode(&["BLPOP", "jobs", "0"])).expect("sent");
         let unblock = format!("CLIENT UNBLOCK {id} ERROR");
         cluster.wait_until("it is unblocked", |_| run(&mut admin, &unblock) == Reply::Integer(1));
         assert!(is_error(&connection.reply().expect("a reply"), "UNBLOCKED"));

@@ -108,7 +108,7 @@ fn a_password_is_changed_through_its_files_without_a_restart() {
     assert!(!run(&mut logged_in, "DBSIZE").is_error());
     cluster.wait_until("the hints are gone", |it| !it.status(0)["hints"].to_string().contains("password"));
 
-    let mut streams = Command::new(rivermark_tests::binary());
+    let mut streams = Command::new(rivermark_tests::cluster::binary());
     streams.args(["streams", "--address", &format!("127.0.0.1:{}", cluster.http_port(0))]);
     assert!(!streams.output().expect("it runs").status.success());
     expect_success(&streams.env("RIVERMARK_PASSWORD_FILE", &first).output().expect("it runs"));

@@ -190,7 +190,7 @@ const MUTANTS: [(&str, &str, &str); 86] = [
     ("hide-unserved-clients", "1", "unserved-clients"),
     ("admit-full-receiver", "1000004", "values+goals+shared-files"),
     ("ack-behind-refusal", "1000002", "values+backups+relaxed"),
-    ("accept-misplaced-script", "8", "scripts"),
+    ("accept-misplaced-script", "9", "scripts"),
     ("repeat-resent-pop", "10", "scripts"),
     ("drop-packed-writes", "8", "scripts"),
     ("reverse-logged-messages", "8", "scripts"),
