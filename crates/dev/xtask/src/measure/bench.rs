@@ -10,6 +10,7 @@ mod report;
 mod targets;
 mod traffic;
 mod uses;
+mod zones;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -56,6 +57,9 @@ pub struct BenchArguments {
     /// Instead of rates: count the round trips between servers and the syncs that one client waits for in a row.
     #[arg(long, conflicts_with_all = ["against", "nodes", "shards", "lease_reads", "io_threads", "baseline", "against_shards", "slow_disk", "only", "rest"])]
     hops: bool,
+    /// The same counts for single commands and for handing over a job, beside the minimum and JetStream.
+    #[arg(long, conflicts_with_all = ["against", "nodes", "shards", "lease_reads", "io_threads", "baseline", "against_shards", "slow_disk", "only", "rest", "hops", "throttle_log"])]
+    zones: bool,
     /// Add 1 ms to every fsync and fdatasync of all servers, as on cloud disks.
     #[arg(long)]
     slow_disk: bool,
@@ -94,6 +98,9 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
         None => build_peers()?,
     };
     println!("measuring {}, {build_kind}", binary.display());
+    if arguments.zones {
+        return zones::run(&binary);
+    }
     if arguments.hops {
         return hops::run(&binary, &generator);
     }

@@ -47,6 +47,21 @@ impl Connection {
         (0..2 * count).try_for_each(|_| self.read_line())
     }
 
+    /// Reads so many replies of any kind.
+    pub fn skip_replies(&mut self, count: usize) -> Result<()> {
+        for _ in 0..count {
+            self.read_line()?;
+            // Nulls have the length -1.
+            let length = String::from_utf8_lossy(&self.line[1..]).trim_end().parse::<usize>();
+            match (self.line[0], length) {
+                (b'*', Ok(items)) => self.skip_replies(items)?,
+                (b'$', Ok(bytes)) => self.reader.read_exact(&mut vec![0; bytes + 2])?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     fn read_line(&mut self) -> Result<()> {
         self.line.clear();
         ensure!(self.reader.read_until(b'\n', &mut self.line)? > 0, "the server closed the connection");

@@ -98,17 +98,19 @@ pub fn start_redis_with(mut program: Command, directory: &Path, port: u16, more:
 }
 
 /// Starts a cluster of NATS servers with JetStream, or a single one. Returns them and the host:port of each,
-/// separated by commas.
+/// separated by commas. `reached_at` returns the port at which the others reach the route on a port.
 pub fn start_nats(
     program: impl Fn() -> Command,
     directory: &Path,
     port: u16,
     nodes: u16,
     sync: NatsSync,
+    reached_at: impl Fn(u16) -> Result<u16>,
 ) -> Result<(Vec<Server>, String)> {
     let client = |node: u16| port + 2 * node;
+    let route_ports = (0..nodes).map(|node| reached_at(client(node) + 1)).collect::<Result<Vec<_>>>()?;
     let routes: Vec<String> =
-        (0..nodes).map(|node| format!("nats-route://127.0.0.1:{}", client(node) + 1)).collect();
+        route_ports.iter().map(|port| format!("nats-route://127.0.0.1:{port}")).collect();
     let mut servers = Vec::new();
     for node in 0..nodes {
         let data = directory.join(node.to_string());
@@ -120,7 +122,11 @@ pub fn start_nats(
             data.display().to_string()
         );
         if nodes > 1 {
-            let listen = format!("listen: \"127.0.0.1:{}\"", client(node) + 1);
+            let listen = format!(
+                "listen: \"127.0.0.1:{}\"\nadvertise: \"127.0.0.1:{}\"",
+                client(node) + 1,
+                route_ports[usize::from(node)]
+            );
             configuration +=
                 &format!("cluster {{ name: bench\n{listen}\nroutes: [{}] }}\n", routes.join(", "));
         }

@@ -22,7 +22,7 @@ use crate::tools::NEWEST_REDIS;
 use crate::workspace::{remove_directory, target_directory};
 
 /// Far longer than the work for an operation, and far shorter than an election timeout.
-const DELAY: Duration = Duration::from_millis(10);
+pub(super) const DELAY: Duration = Duration::from_millis(10);
 const NODES: u16 = 3;
 const RPC_PORT_OFFSET: u16 = 10_000;
 
@@ -50,9 +50,10 @@ const LAYOUTS: [(&str, Option<u16>); 3] = [
     ("three shards, mean of the nodes", Some(3)),
 ];
 
-/// Running servers, and the `--target` of each place where the client is measured.
-struct Site {
+/// Running servers, and the port and the `--target` of each place where the client is measured.
+pub(super) struct Site {
     _servers: Vec<Server>,
+    pub ports: Vec<u16>,
     targets: Vec<String>,
 }
 
@@ -115,16 +116,16 @@ fn latency_in_delays(
     Ok(total.div_duration_f64(DELAY) / site.targets.len() as f64)
 }
 
-fn start_redis(data: &Path, round_trip: Duration, disk: &Disk) -> Result<Site> {
+pub(super) fn start_redis(data: &Path, round_trip: Duration, disk: &Disk) -> Result<Site> {
     let program = NEWEST_REDIS.find()?;
     let port = REPLICATED_REDIS_PORT;
     let servers =
         start_replicated_redis(|| disk.command(&program), data, port, start_proxy(port, round_trip)?)?;
-    Ok(Site { _servers: servers, targets: vec![format!("redis=127.0.0.1:{port}?wait=1")] })
+    Ok(Site { _servers: servers, ports: vec![port], targets: vec![format!("redis=127.0.0.1:{port}?wait=1")] })
 }
 
 /// Each node advertises the address of a proxy, which `rivermark dev` cannot do.
-fn start_rivermark(
+pub(super) fn start_rivermark(
     binary: &Path,
     data: &Path,
     shards: u16,
@@ -162,5 +163,6 @@ fn start_rivermark(
     Ok(Site {
         _servers: servers,
         targets: ports.iter().map(|port| format!("rivermark=127.0.0.1:{port}")).collect(),
+        ports,
     })
 }

@@ -163,7 +163,7 @@ impl Targets {
         ];
         for (port, (name, nodes, sync)) in (NATS_PORT..).step_by(10).zip(kinds) {
             let command = || self.disk.command(&program);
-            let (servers, addresses) = start_nats(command, &self.data.join(name), port, nodes, sync)?;
+            let (servers, addresses) = start_nats(command, &self.data.join(name), port, nodes, sync, Ok)?;
             self.add(name, &format!("nats://{addresses}?replicas={nodes}"), servers, Kind::Other);
         }
         Ok(())
