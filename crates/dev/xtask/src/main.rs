@@ -60,7 +60,7 @@ enum Command {
     /// Build and test everything that is shipped, in target/package: a Debian package, a tarball, a container
     /// image.
     Package(package::PackageArguments),
-    /// Write five million small entries to trimmed streams, and check that memory and disk stay bounded.
+    /// Check that memory and disk stay bounded while streams are trimmed, or while clients and keys come and go.
     Soak(soak::SoakArguments),
     /// Inject faults into real processes under load, and check the history with the oracle: docs/contributing/testing.md.
     Chaos(chaos::ChaosArguments),

@@ -23,6 +23,11 @@ impl Process {
         Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
     }
 
+    /// Its memory that no file backs, including what is swapped out.
+    pub fn private_kib(self) -> Result<u64> {
+        Ok(self.number("status", "RssAnon")? + self.number("status", "VmSwap")?)
+    }
+
     /// Sums a counter of the `status` files of the threads that are running now.
     pub fn sum_over_threads(self, name: &str) -> Result<u64> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.0))?.flatten();

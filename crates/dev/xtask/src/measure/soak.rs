@@ -1,10 +1,12 @@
 //! `cargo xtask soak` checks that memory is bounded by the data, and disk space by the data and a bounded
 //! log.
 
+mod churn;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
-use std::time::Instant;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
@@ -23,6 +25,15 @@ pub struct SoakArguments {
     /// Streams the entries are spread over.
     #[arg(long, default_value_t = 4)]
     streams: u64,
+    /// Instead, let connections, groups, keys, scripts and subscriptions come and go, beside an archiver and a scraper.
+    #[arg(long, conflicts_with_all = ["entries", "maxlen", "streams"])]
+    churn: bool,
+    /// The duration of --churn. Caches are still filling in the first half hour.
+    #[arg(long, default_value_t = 90, requires = "churn", value_parser = clap::value_parser!(u64).range(1..=10_080))]
+    minutes: u64,
+    /// The program to run, instead of a new release build.
+    #[arg(long)]
+    binary: Option<PathBuf>,
 }
 
 const PIPELINE: u64 = 500;
@@ -36,9 +47,12 @@ const DISK_MIB_MAX: u64 = 1024;
 /// # Errors
 /// If a bound is exceeded or an entry is refused.
 pub fn run(arguments: &SoakArguments) -> Result<()> {
-    let binary = build_release()?;
+    let binary = arguments.binary.clone().map_or_else(build_release, Ok)?;
     let data = target_directory().join("soak-data");
     remove_directory(&data)?;
+    if arguments.churn {
+        return churn::run(&binary, &data, Duration::from_secs(arguments.minutes * 60));
+    }
     let cluster = start_rivermark(&binary, &data, 3, 3)?;
     let mut connection = BufReader::new(TcpStream::connect(("127.0.0.1", RIVERMARK_PORT))?);
     let mut written = 0;

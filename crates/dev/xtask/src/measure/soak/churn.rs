@@ -1,0 +1,161 @@
+//! `cargo xtask soak --churn` checks that memory levels off while clients and their data come and go, and the live data stays constant.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use crate::measure::process::Process;
+use crate::measure::resp::{Connection, command};
+use crate::measure::servers::{Server, start_cluster_at};
+
+/// Apart from the benchmark's ports, so that both can run.
+const PORT: u16 = 1_579;
+const HTTP_PORT: u16 = PORT + 2000;
+const NODES: u16 = 3;
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+const SAMPLES_PER_LINE: usize = 36;
+/// The keys of a round share one of so many hash tags, so that a round takes few commits.
+const TAGS: u64 = 8;
+const EXPIRING_KEYS_PER_ROUND: u64 = 30;
+/// What a process may gain in the second half of the run. The allocator alone makes it vary by a few MiB.
+const GROWTH_PERCENT_MAX: u64 = 5;
+/// A run in which more rounds fail has not put its load on the cluster.
+const FAILED_PERCENT_MAX: u64 = 1;
+
+pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> {
+    let mut dev = Command::new(binary);
+    // What is bounded by these settings must be full long before the run ends.
+    dev.arg("dev").env("RIVERMARK_SNAPSHOT_LOG_MIB", "2").env("RIVERMARK_HISTORY_MEMORY", "16mb");
+    let cluster = start_cluster_at(PORT, dev, data, NODES, 3)?;
+    let mut follow = Command::new(binary);
+    follow
+        .args(["backup", "--address", &format!("127.0.0.1:{HTTP_PORT}"), "--follow"])
+        .arg(data.join("archive"));
+    let archiver = Server::spawn(&mut follow)?;
+    let processes: Vec<Process> =
+        cluster.node_pids.iter().copied().chain([archiver.pid()]).map(Process).collect();
+    for tag in 0..TAGS {
+        Connection::open(PORT)?.call(&format!("XGROUP CREATE {{{tag}}}events lasting $ MKSTREAM"))?;
+    }
+    let mut samples: Vec<Vec<u64>> = Vec::new();
+    let (mut rounds, mut failed) = (0, 0);
+    let began = Instant::now();
+    while began.elapsed() < duration {
+        if let Err(error) = round(rounds) {
+            eprintln!("round {rounds} has failed: {error:#}");
+            failed += 1;
+        }
+        rounds += 1;
+        if began.elapsed() >= SAMPLE_INTERVAL * samples.len() as u32 {
+            (0..NODES).try_for_each(|node| scrape(HTTP_PORT + node))?;
+            let sample = processes.iter().map(|process| process.private_kib()).collect::<Result<Vec<_>>>()?;
+            if samples.len().is_multiple_of(SAMPLES_PER_LINE) {
+                let mib: Vec<u64> = sample.iter().map(|kib| kib / 1024).collect();
+                println!(
+                    "minute {:>3}  {rounds:>7} rounds  MiB of the nodes and the archiver {mib:?}",
+                    began.elapsed().as_secs() / 60
+                );
+            }
+            samples.push(sample);
+        }
+        sleep((ROUND_INTERVAL * rounds as u32).saturating_sub(began.elapsed()));
+    }
+    ensure!(failed * 100 <= rounds * FAILED_PERCENT_MAX, "{failed} of {rounds} rounds have failed");
+    let mut growing = Vec::new();
+    for (index, name) in ["node 1", "node 2", "node 3", "the archiver"].into_iter().enumerate() {
+        let (middle, end) = middle_and_end(&samples.iter().map(|sample| sample[index]).collect::<Vec<_>>());
+        println!(
+            "{name}: {:.1} MiB after half of the run, and {:.1} MiB at its end",
+            middle as f64 / 1024.0,
+            end as f64 / 1024.0
+        );
+        if end * 100 > middle * (100 + GROWTH_PERCENT_MAX) {
+            growing.push(name);
+        }
+    }
+    ensure!(growing.is_empty(), "the memory of {} has not levelled off", growing.join(", "));
+    println!("memory has levelled off, in {rounds} rounds of which {failed} have failed");
+    Ok(())
+}
+
+/// Three new connections use new names for everything, and leave without cleaning up what the server must clean up.
+fn round(number: u64) -> Result<()> {
+    let open = |offset: u64| Connection::open(PORT + ((number + offset) % u64::from(NODES)) as u16);
+    let tag = format!("{{{}}}", number % TAGS);
+    let mut subscriber = open(1)?;
+    run_all(
+        &mut subscriber,
+        &[format!("SUBSCRIBE channel:{number}"), format!("PSUBSCRIBE channel:{number}:*")],
+    )?;
+    let mut blocked = open(2)?;
+    blocked.send(&command(&if number.is_multiple_of(2) {
+        format!("BLPOP {tag}never:{number} 0")
+    } else {
+        format!("XREAD BLOCK 0 STREAMS {tag}never:{number} $")
+    }))?;
+    let mut lines = vec![
+        format!("CLIENT SETNAME client-{number}"),
+        format!("XGROUP CREATE {tag}events group-{number} $"),
+        format!("XADD {tag}events MAXLEN 100 * number {number}"),
+        format!("XREADGROUP GROUP group-{number} consumer COUNT 10 STREAMS {tag}events >"),
+        format!("XREADGROUP GROUP lasting consumer-{number} COUNT 10 STREAMS {tag}events >"),
+        format!("XGROUP DESTROY {tag}events group-{number}"),
+        format!("XADD {tag}stream:{number} IDMP producer-{number} {number} * number {number}"),
+        format!("PEXPIRE {tag}stream:{number} 2000"),
+        format!("HSETEX {tag}hash PX 2000 FIELDS 1 field-{number} {number}"),
+        format!("RPUSH {tag}reply:{number} {number}"),
+        format!("LPOP {tag}reply:{number}"),
+    ];
+    lines.extend(
+        (0..EXPIRING_KEYS_PER_ROUND).map(|key| format!("SET {tag}key:{number}:{key} {number} PX 2000")),
+    );
+    lines.extend([
+        format!("XGROUP DELCONSUMER {tag}events lasting consumer-{number}"),
+        format!("EVAL return(redis.call('SET',KEYS[1],{number})) 1 {tag}last"),
+        format!("EVAL_RO return(redis.call('GET',KEYS[1])) 1 {tag}last"),
+        format!("PUBLISH channel:{number} {number}"),
+    ]);
+    run_all(&mut open(0)?, &lines)
+}
+
+fn run_all(connection: &mut Connection, lines: &[String]) -> Result<()> {
+    connection.send(&lines.iter().flat_map(|line| command(line)).collect::<Vec<_>>())?;
+    connection.skip_replies(lines.len())
+}
+
+fn scrape(port: u16) -> Result<()> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    ensure!(response.contains("rivermark_build_info"), "port {port} has not answered a scrape");
+    Ok(())
+}
+
+/// The medians of the fourth and of the last sixth, so that a snapshot that is being written does not count.
+fn middle_and_end(samples: &[u64]) -> (u64, u64) {
+    let median_of_sixth = |sixth: usize| {
+        let mut part = samples[samples.len() * sixth / 6..samples.len() * (sixth + 1) / 6].to_vec();
+        part.sort_unstable();
+        part.get(part.len() / 2).copied().unwrap_or_default()
+    };
+    (median_of_sixth(3), median_of_sixth(5))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steady_growth_shows_but_early_growth_and_spikes_do_not() {
+        assert_eq!(middle_and_end(&Vec::from_iter(0..60)), (35, 55));
+        let levelled = (0..60).map(|at| if at == 57 { 900 } else { at.min(25) });
+        assert_eq!(middle_and_end(&Vec::from_iter(levelled)), (25, 25));
+    }
+}
