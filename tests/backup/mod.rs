@@ -17,6 +17,7 @@ pub(crate) mod operator;
 mod queues;
 mod refusals;
 mod resharding;
+mod results;
 mod room;
 mod seaweedfs;
 mod standby;

@@ -198,10 +198,3 @@ def test_the_pages_that_messages_and_comments_name_exist() -> None:
     named = set(subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True).stdout.split())
     assert len(named) > 10
     assert not {name for name in named if not (ROOT / name).exists()}
-
-
-def test_the_page_on_alerts_names_every_alert() -> None:
-    rules = re.findall(r"alert: Rivermark(\w+)", (ROOT / "deploy/prometheus/rivermark.rules.yml").read_text())
-    page = (ROOT / "docs/reference/alerts.md").read_text()
-    first_column = "".join(re.findall(r"^\|([^|]*)", page, re.MULTILINE))
-    assert sorted(re.findall(r"`(\w+)`", first_column)) == sorted(rules)

@@ -11,7 +11,7 @@ use rivermark_config::Config;
 use rivermark_control::health::doctor::DoctorReport;
 use rivermark_control::health::status::LocalNodeInfo;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
-use rivermark_inspect::status::{ClusterStatus, Finding, Health};
+use rivermark_inspect::status::{ClusterStatus, Finding, Health, Kind};
 use rivermark_output::say;
 use serde::de::DeserializeOwned;
 
@@ -78,7 +78,7 @@ async fn await_archive(client: &Client) -> anyhow::Result<Option<Finding>> {
         if Instant::now() >= deadline {
             let what = format!("no archiver is storing points: {cause}");
             return Ok(Some(Finding::new(
-                "archive-missing",
+                Kind::ArchiveMissing,
                 what,
                 "read the output of `rivermark backup --follow`",
             )));

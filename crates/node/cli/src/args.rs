@@ -19,6 +19,7 @@ use crate::clients::{self, ClientsArguments};
 use crate::context::{self, ContextCommand};
 use crate::inspect::Inspect;
 use crate::policy::{Access, DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
+use crate::result::ResultFormat;
 use crate::table::ReportFormat;
 use crate::usage::{self, LimitsCommand};
 use crate::users::{self, UsersCommand};
@@ -154,15 +155,22 @@ pub enum Action {
         action: ClusterAction,
     },
     /// Write a backup of a cluster or of a stopped node's data directory, or verify one
-    Backup(rivermark_backup::BackupArguments),
+    Backup {
+        #[command(flatten)]
+        arguments: rivermark_backup::BackupArguments,
+        #[command(flatten)]
+        output: ResultFormat,
+    },
     /// Restore a backup into a cluster
-    Restore(rivermark_backup::RestoreArguments),
+    Restore {
+        #[command(flatten)]
+        arguments: rivermark_backup::RestoreArguments,
+        #[command(flatten)]
+        output: ResultFormat,
+    },
     /// Remove the values of all deleted and trimmed entries from the files of all nodes
     #[command(after_help = ERASE_DELETED_EXAMPLES)]
     EraseDeleted {
-        /// How to print the report
-        #[arg(long, value_enum, default_value = "table")]
-        format: ReportFormat,
         /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,
@@ -175,10 +183,20 @@ pub enum Action {
         file: PathBuf,
     },
     /// Copy streams with their groups, and values, from Redis, Valkey or an RDB file
-    Import(Box<rivermark_import::ImportArguments>),
+    Import {
+        #[command(flatten)]
+        arguments: Box<rivermark_import::ImportArguments>,
+        #[command(flatten)]
+        output: ResultFormat,
+    },
     /// Make a standby accept writes, and resume its queues
     #[command(after_help = PROMOTE_EXAMPLES)]
-    Promote(crate::promote::PromoteArguments),
+    Promote {
+        #[command(flatten)]
+        arguments: crate::promote::PromoteArguments,
+        #[command(flatten)]
+        output: ResultFormat,
+    },
     /// Turn copies of a cluster's data directories into a separate cluster
     #[command(after_help = FORK_EXAMPLES)]
     Fork {

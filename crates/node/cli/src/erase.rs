@@ -14,13 +14,13 @@ use crate::table::ReportFormat;
 
 /// # Errors
 /// Some files may still have removed entries.
-pub async fn run(target: &OperateTarget, format: ReportFormat) -> anyhow::Result<ExitCode> {
+pub async fn run(target: &OperateTarget) -> anyhow::Result<ExitCode> {
     let operator =
         operator(&Client::open(&target.connection, endpoint).await?, &target.connection, Needs::Secret)
             .await?;
     let erased = erase_deleted(&operator, target.wait_max(), &|step| say_err!("{step}")).await;
     let erased = erased.map_err(|cause| anyhow!("the erasure is not complete: {cause}"))?;
-    match format {
+    match target.output.format {
         ReportFormat::Json => say!("{}", serde_json::to_string_pretty(&erased)?),
         ReportFormat::Table => print(&erased),
     }

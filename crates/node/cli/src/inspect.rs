@@ -13,7 +13,7 @@ mod top;
 use std::process::ExitCode;
 
 use rivermark_input::ConnectionArguments;
-use rivermark_output::say_err;
+use rivermark_output::result;
 
 use crate::client::{Client, Failure, ReadEndpoint};
 pub use crate::inspect::arguments::Inspect;
@@ -43,7 +43,7 @@ pub(crate) fn with_client(
 ) -> ExitCode {
     let verdict = perform(async { command(&Client::log_in(connection, read_endpoint).await?).await });
     let verdict = verdict.unwrap_or_else(|error| {
-        say_err!("rivermark: {error:#}");
+        result::fail(&format!("{error:#}"));
         if matches!(error.downcast_ref(), Some(Failure::Missing(_))) {
             Verdict::Failed
         } else {

@@ -26,6 +26,7 @@ mod operate;
 mod policy;
 mod process;
 mod promote;
+mod result;
 mod secret;
 mod server;
 mod table;
@@ -106,8 +107,9 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Action::Cluster { action: ClusterAction::Operate(arguments) } => {
-            on_one_thread(operate::run(&arguments))??;
-            Ok(ExitCode::SUCCESS)
+            result::report(arguments.target().output.format, || {
+                on_one_thread(operate::run(&arguments))?.map(|()| ExitCode::SUCCESS)
+            })
         }
         Action::Cluster { action: ClusterAction::Status(arguments) } => {
             let health = match on_one_thread(admin::status(&arguments))? {
@@ -125,12 +127,18 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
                 _ => ExitCode::SUCCESS,
             })
         }
-        Action::Backup(arguments) => on_one_thread(backup::backup(&arguments))?.map(|()| ExitCode::SUCCESS),
-        Action::Restore(arguments) => on_one_thread(backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS),
-        Action::EraseDeleted { target, format } => on_one_thread(erase::run(&target, format))?,
+        Action::Backup { arguments, output } => result::report(output.format, || {
+            on_one_thread(backup::backup(&arguments))?.map(|()| ExitCode::SUCCESS)
+        }),
+        Action::Restore { arguments, output } => result::report(output.format, || {
+            on_one_thread(backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS)
+        }),
+        Action::EraseDeleted { target } => on_one_thread(erase::run(&target))?,
         Action::LostWrites { file } => lost_writes::print(&file).map(|()| ExitCode::SUCCESS),
-        Action::Import(arguments) => import(*arguments),
-        Action::Promote(arguments) => Ok(promote::run(&arguments, admin::endpoint)),
+        Action::Import { arguments, output } => result::report(output.format, || import(*arguments)),
+        Action::Promote { arguments, output } => {
+            result::report(output.format, || Ok(promote::run(&arguments, admin::endpoint)))
+        }
         Action::Fork { name, directories } => fork::run(&name, &directories).map(|()| ExitCode::SUCCESS),
         Action::Secret { show: true, .. } => secret::show().map(|()| ExitCode::SUCCESS),
         Action::Secret { file, .. } => secret::run(file.as_deref()).map(|()| ExitCode::SUCCESS),
@@ -162,7 +170,7 @@ fn import(mut arguments: ImportArguments) -> anyhow::Result<ExitCode> {
             Ok(url) => arguments.to = Some(url),
             // The usual code for errors would mean that both sides differ.
             Err(error) => {
-                say_err!("rivermark: {error:#}");
+                rivermark_output::result::fail(&format!("{error:#}"));
                 return Ok(ExitCode::from(2));
             }
         }

@@ -2,6 +2,10 @@
 //!
 //! The program writes them itself, because `cargo install` installs no other files.
 
+mod exit_codes;
+#[cfg(test)]
+mod references;
+
 use std::io;
 use std::path::Path;
 
@@ -49,6 +53,8 @@ fn pages() -> io::Result<Vec<(String, Vec<u8>)>> {
 fn page(command: Command) -> io::Result<(String, Vec<u8>)> {
     let examples = command.get_after_help().map(ToString::to_string);
     let has_commands = command.has_subcommands();
+    let exit_codes =
+        command.get_bin_name().and_then(|name| exit_codes::of(name.trim_start_matches("rivermark ")));
     let source = format!("rivermark {}", env!("CARGO_PKG_VERSION"));
     let man = Man::new(command).source(source).manual("Rivermark");
     let mut text = Vec::new();
@@ -59,6 +65,18 @@ fn page(command: Command) -> io::Result<(String, Vec<u8>)> {
     man.render_options_section(&mut text)?;
     if has_commands {
         man.render_subcommands_section(&mut text)?;
+    }
+    if let Some(codes) = exit_codes {
+        let mut roff = Roff::new();
+        roff.control("SH", ["EXIT STATUS"]);
+        for (code, meaning) in
+            [("0", "Success"), ("1", codes.one), ("2", "The command line is wrong"), ("2", codes.two)]
+        {
+            if !meaning.is_empty() {
+                roff.control("TP", []).text([roman(code)]).text([roman(meaning)]);
+            }
+        }
+        text.extend(roff.to_roff().into_bytes());
     }
     if let Some(examples) = examples {
         text.extend(
@@ -93,6 +111,7 @@ mod tests {
         assert!(page("rivermark.1").contains("rivermark\\-server(1)"));
         assert!(page("rivermark-server.1").contains("\\-\\-data\\-dir"));
         assert!(page("rivermark-cluster-add-node.1").contains(".SH EXAMPLES\n.nf\n"));
+        assert!(page("rivermark-cluster-add-node.1").contains("EXIT STATUS"));
         assert!(!pages.iter().any(|(name, _)| name.contains("help")), "{pages:?}");
     }
 }

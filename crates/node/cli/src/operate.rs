@@ -17,6 +17,7 @@ use rivermark_config::{InitialNode, Role};
 use rivermark_control::health::status::LocalNodeInfo;
 use rivermark_input::{ConnectionArguments, HttpAddress};
 use rivermark_inspect::status::ClusterStatus;
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, say};
 use rivermark_raft::check_upgrade_window;
 use rivermark_raft::{AdminClient, RecoveryPlan, RecoveryRefusal};
@@ -42,7 +43,13 @@ pub async fn run(arguments: &OperateArguments) -> anyhow::Result<()> {
         OperateArguments::Recover { .. } => Needs::Secret,
         _ => Needs::Role(LoginRole::Operator),
     };
-    Operation::open(arguments.target(), needs).await?.perform(arguments).await
+    let operation = Operation::open(arguments.target(), needs).await?;
+    let performed = operation.perform(arguments).await;
+    if result::is_wanted() {
+        // The queried node may be the one that was removed.
+        result::record(json!({ "status": status(&operation.client).await.ok() }));
+    }
+    performed
 }
 
 /// Finishes the upgrade of a cluster that an earlier release has left. Returns false if there was none to finish.
@@ -367,6 +374,11 @@ impl Operation {
         for line in &describe(&plan) {
             say!("{line}");
         }
+        result::record(json!({
+            "survivor": plan.recover.recovery.survivor.node().get(),
+            "entries_lost": plan.recover.recovery.entries_lost,
+            "complete_at_ms": plan.recover.recovery.last_write_at.map(UnixMillis::get),
+        }));
         if let Some(fault) = clocks::check(&self.operator, plan.recover.recovery.survivor.node()).await {
             if !accepts_wrong_clock {
                 return clocks::refuse(&fault);

@@ -7,6 +7,7 @@ use clap::Args;
 use rivermark_import::TEMPORARY_SUFFIX;
 use rivermark_input::ConnectionArguments;
 use rivermark_inspect::{CommandReply, ListRequest, Listing, StreamColumn, StreamRow, Text};
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, say, say_err};
 
 use crate::change::send;
@@ -32,6 +33,7 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
             reply => reply?.count(),
         };
         say!("The cluster is promoted: it accepts writes, and its queues are resumed.");
+        result::record(json!({ "complete_at_ms": (complete_at > 0).then_some(complete_at) }));
         if complete_at == 0 {
             say!("The copy was incomplete, so data of any age may be missing.");
         } else {
@@ -65,7 +67,9 @@ async fn report_copy_by_key(client: &Client) -> anyhow::Result<()> {
     let CommandReply::Numbers(info) = send(client, 0, command).await? else {
         bail!("the node's reply has no fields")
     };
-    if *info.get("copied-by-key").context("the node does not say")? != 0 {
+    let is_copied_by_key = *info.get("copied-by-key").context("the node does not say")? != 0;
+    result::record(json!({ "is_one_instant": !is_copied_by_key }));
+    if is_copied_by_key {
         say!(
             "The copy was made key by key, so it is not one instant of the source: some keys are from later than that time. A transaction \
              can be partial, and a job that was being moved between keys can be in both or in neither. Check the data that spans several \
@@ -79,6 +83,7 @@ async fn report_temporary_names(client: &Client) -> anyhow::Result<()> {
     let pattern = Some(Text::of(format!("*{TEMPORARY_SUFFIX}")));
     let request: ListRequest<StreamColumn> = ListRequest { pattern, ..ListRequest::default() };
     let listing: Listing<StreamRow> = client.ask(&request.path()).await?;
+    result::record(json!({ "temporary_names": listing.matched }));
     if listing.matched > 0 {
         say!(
             "The follower was interrupted while streams swapped names. Replace these temporary names with RENAMENX:"

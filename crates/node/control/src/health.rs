@@ -28,4 +28,4 @@ pub mod workload;
 /// A replica counts as caught up while it trails the commit by no more log entries than this.
 pub const LAG_READY_MAX: u64 = 1024;
 
-pub use self::checks::refusals::CROSSSLOT_HINT;
+pub use self::checks::refusals::kind as kind_of_refusal;

@@ -21,3 +21,5 @@ mod http;
 mod inspect;
 mod node;
 pub mod startup;
+
+pub use self::http::metrics::series::SERIES;

@@ -8,6 +8,7 @@ use anyhow::{Context, bail, ensure};
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use rivermark_cluster::Command;
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
 use rivermark_raft::offload;
@@ -38,6 +39,10 @@ pub fn backup<'a>(
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
         if let Some(location) = &arguments.follow {
+            ensure!(
+                !result::is_wanted(),
+                "--follow never ends, so it has no result: watch it with `rivermark cluster status --json`"
+            );
             return archive::follow(location, arguments, connect).await;
         }
         let connecting = connect();
@@ -172,6 +177,14 @@ fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Inst
     let is_named = writer.out.is_named();
     let published = writer.finish(source).and_then(|written| writer.out.publish().map(|()| written));
     let (bytes, totals) = published.with_context(|| format!("cannot write {}", writer.out.name))?;
+    result::record(json!({
+        "file": writer.out.name,
+        "bytes": bytes,
+        "time_ms": source.moment.get(),
+        "totals": totals.json(),
+        "missing_shards": source.missing_shards,
+        "is_complete": source.missing_shards.is_empty() && source.is_one_instant && source.topology.unfinished_restores().is_empty(),
+    }));
     let size = human::bytes(bytes);
     let of_source = if source.topology.standby().is_read_only() && source.is_one_instant {
         format!(

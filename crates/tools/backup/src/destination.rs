@@ -44,6 +44,11 @@ struct PendingName {
 impl Destination {
     /// `-` is standard output, and `s3://…` an object in a bucket.
     pub fn open(path: &Path, replace: bool) -> anyhow::Result<Self> {
+        ensure!(
+            !rivermark_output::result::is_wanted()
+                || !["-", "/dev/stdout"].iter().any(|name| path == Path::new(name)),
+            "the backup and its result cannot both go to standard output: specify a file, or leave out --json"
+        );
         if path == Path::new("-") {
             ensure!(
                 !io::stdout().is_terminal(),

@@ -7,6 +7,7 @@ use rivermark_commands::command::StreamTotals;
 use rivermark_output::{human, printable, say_err};
 use rivermark_stream::backup::PolicySummary;
 use rivermark_types::{StreamKey, UnixMillis};
+use serde_json::{Value, json};
 
 use crate::clock;
 use crate::listing::ListedStream;
@@ -41,6 +42,18 @@ impl Totals {
             consumers: sum.consumers.saturating_add(more.consumers),
             pending: sum.pending.saturating_add(more.pending),
         };
+    }
+
+    pub fn json(&self) -> Value {
+        let StreamTotals { entries, groups, consumers, pending } = self.of_streams;
+        json!({
+            "values": self.values,
+            "streams": self.streams,
+            "entries": entries,
+            "groups": groups,
+            "consumers": consumers,
+            "pending": pending,
+        })
     }
 
     /// Also counts the stream's delayed entries.

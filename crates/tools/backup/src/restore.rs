@@ -29,6 +29,7 @@ use rivermark_cluster::command::SetUser;
 use rivermark_cluster::scripts::AddLibraries;
 use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_commands::command::{Joined, MergeResult};
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
 use rivermark_types::{StreamKey, versions};
@@ -298,6 +299,7 @@ async fn run_merge(
     if is_dry_run {
         say!("dry run: nothing was changed");
         say!("would restore {}", restored.alive);
+        result::record(json!({ "totals": restored.alive.json() }));
     } else {
         restored.report("no users or settings");
     }
@@ -311,6 +313,9 @@ async fn run_merge(
 }
 
 fn report_end(latest: &BackupFile, restored: &Restored, started: Instant) {
+    result::record(
+        json!({ "time_ms": latest.summary.moment.get(), "missing_shards": latest.summary.missing_shards }),
+    );
     say!(
         "the data is as of {} UTC; the restore took {:.1} s",
         human::utc(latest.summary.moment.get()),
@@ -354,6 +359,7 @@ async fn abandon(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) ->
     for id in unfinished {
         remote.propose(&Command::EndRestore(*id)).await?;
     }
+    result::record(json!({ "abandoned": unfinished.len() }));
     if unfinished.is_empty() {
         say!("there are no unfinished restores");
     } else {
@@ -456,6 +462,7 @@ async fn restore_limits(remote: &RemoteCluster, saved: &Topology) -> anyhow::Res
 }
 
 fn report_skipped(skipped: &SomeNames, was_interrupted: bool) {
+    result::record(json!({ "skipped": skipped.count }));
     if skipped.count == 0 {
         return;
     }

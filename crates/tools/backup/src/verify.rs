@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rivermark_commands::value::ValueType;
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, printable, say};
 use rivermark_stream::backup::Outline;
 
@@ -59,6 +60,12 @@ fn verify_chain(chain: &Chain, names_files: bool) -> anyhow::Result<()> {
         let size = human::bytes(file.bytes());
         say!("{}: {kind} backup {:016x} of {moment} UTC, {size}", file.name, file.id());
     }
+    result::record(json!({
+        "time_ms": latest.summary.moment.get(),
+        "totals": totals.json(),
+        "missing_shards": latest.summary.missing_shards,
+        "missing_file": missing.as_ref().map(ToString::to_string),
+    }));
     warn_of_missing(&latest.summary.missing_shards);
     warn_of_origin(&latest.topology);
     match missing {

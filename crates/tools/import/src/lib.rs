@@ -38,6 +38,8 @@ mod values;
 
 use std::process::ExitCode;
 
+use rivermark_output::result::{self, json};
+
 pub use arguments::ImportArguments;
 pub use model::TEMPORARY_SUFFIX;
 
@@ -48,9 +50,11 @@ use crate::report::Verdict;
 /// and 2 if the import did not finish.
 pub fn run(arguments: &ImportArguments) -> ExitCode {
     let verdict = perform(arguments).unwrap_or_else(|error| {
-        progress::note(&format!("rivermark: {error:#}"));
+        progress::erase();
+        result::fail(&format!("{error:#}"));
         Verdict::Unfinished
     });
+    result::record(json!({ "verdict": verdict.name() }));
     ExitCode::from(verdict as u8)
 }
 

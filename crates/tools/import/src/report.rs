@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use rivermark_output::human;
+use rivermark_output::result::{self, json};
 use rivermark_types::EntryId;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
@@ -25,6 +26,16 @@ pub(crate) enum Verdict {
     Equal = 0,
     Different = 1,
     Unfinished = 2,
+}
+
+impl Verdict {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Equal => "equal",
+            Self::Different => "different",
+            Self::Unfinished => "unfinished",
+        }
+    }
 }
 
 /// What a check or a dry run found out about a stream.
@@ -227,8 +238,7 @@ impl Report {
             .streams
             .iter()
             .flat_map(|(key, found)| found.left_behind().map(move |what| format!("{key}: {what}")));
-        print_list(
-            "Left behind:",
+        let left_behind = Vec::from_iter(
             self.left_behind
                 .iter()
                 .chain(&self.unequal_libraries)
@@ -239,6 +249,8 @@ impl Report {
                 .chain(waits)
                 .chain(defaults),
         );
+        self.record(&left_behind);
+        print_list("Left behind:", left_behind);
         if let Some(example) = self.only_at_target.first() {
             let count = counted(self.only_at_target.len() as u64, "stream");
             print(&format!("Only at the target, and not touched: {count}, such as {example}"));
@@ -264,6 +276,25 @@ impl Report {
             print("Their retention, if any, now removes imported entries too. See `rivermark policy show`.");
         }
         self.print_problems();
+    }
+
+    fn record(&self, left_behind: &[String]) {
+        let sum = |part: fn(&Findings) -> u64| self.streams.values().map(part).sum::<u64>();
+        result::record(json!({
+            "totals": {
+                "values": self.values.count,
+                "streams": self.streams.len(),
+                "entries": sum(|found| found.entries),
+                "groups": sum(|found| found.groups),
+                "pending": sum(|found| found.pending.saturating_sub(found.orphans)),
+            },
+            "different": self.differences().count() + self.values.differences.len(),
+            "failed": self.failed.len() + self.values.failed.len(),
+            "left_alone": self.left_alone.len() + self.values.left_alone.len(),
+            "pruned": self.values.pruned,
+            "left_behind": left_behind,
+            "may_have_different_jobs": self.may_have_different_jobs(),
+        }));
     }
 
     fn print_problems(&self) {

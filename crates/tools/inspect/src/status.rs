@@ -4,6 +4,7 @@
 //! version an old cluster has.
 
 mod health;
+mod kinds;
 mod recovery;
 mod resharding;
 
@@ -14,6 +15,7 @@ pub use rivermark_wire::peer::{NodeStatus, RefusalCount};
 use serde::{Deserialize, Serialize};
 
 pub use self::health::{Finding, Health};
+pub use self::kinds::{Kind, KindDescription, Severity};
 pub use self::recovery::RecoveryStatus;
 pub use self::resharding::{MigrationStatus, ShardState, active_shards, name_slots};
 

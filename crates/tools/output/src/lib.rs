@@ -5,6 +5,7 @@
 //! success. Commands that only print check [`is_closed`] and exit.
 
 pub mod human;
+pub mod result;
 
 use std::error::Error;
 use std::fmt::{Arguments, Write as _};
@@ -30,8 +31,11 @@ macro_rules! say_err {
     ($($arguments:tt)+) => { $crate::write_stderr(format_args!("{}\n", format_args!($($arguments)+))) };
 }
 
-/// Writes bytes to stdout and flushes them.
+/// Writes bytes to stdout and flushes them. While stdout is kept for a [`result`], they go to stderr.
 pub fn write(bytes: &[u8]) {
+    if result::is_wanted() {
+        return write_stderr(format_args!("{}", String::from_utf8_lossy(bytes)));
+    }
     if is_closed() {
         return;
     }
@@ -48,12 +52,15 @@ pub fn hide(secrets: Vec<String>) {
 
 /// Writes text to stderr, without a line end.
 pub fn write_stderr(text: Arguments<'_>) {
-    let mut text = text.to_string();
+    // There is no other place to report this failure.
+    let _ = io::stderr().write_all(without_secrets(text.to_string()).as_bytes());
+}
+
+fn without_secrets(mut text: String) -> String {
     for secret in SECRETS.get().into_iter().flatten() {
         text = text.replace(secret, HIDDEN);
     }
-    // There is no other place to report this failure.
-    let _ = io::stderr().write_all(text.as_bytes());
+    text
 }
 
 /// Whether stdout accepts no more output.

@@ -10,6 +10,7 @@ use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
 use super::examples::{
     ADD_NODE_EXAMPLES, ISOLATE_EXAMPLES, RECOVER_EXAMPLES, RESHARD_EXAMPLES, SCALE_EXAMPLES,
 };
+use crate::result::ResultFormat;
 
 /// Options shared by the subcommands that change a cluster.
 #[derive(Clone, Debug, Args)]
@@ -17,6 +18,8 @@ pub struct OperateTarget {
     /// How long to wait for completion
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = duration::parse_seconds)]
     pub wait_seconds: u64,
+    #[command(flatten)]
+    pub output: ResultFormat,
     #[command(flatten)]
     pub connection: ConnectionArguments,
 }

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use rivermark_config::local;
-use rivermark_control::health::CROSSSLOT_HINT;
 use rivermark_input::ConnectionArguments;
-use rivermark_inspect::status::ClusterStatus;
+use rivermark_inspect::status::{ClusterStatus, Kind};
 use rivermark_output::say_err;
 use tokio::process::Command;
 
@@ -62,7 +61,7 @@ pub(super) async fn report_crossings(nodes: &[ConnectionArguments]) {
     loop {
         tokio::time::sleep(HINT_POLL).await;
         let Some(status) = status(nodes).await else { continue };
-        let hint = status.hints.iter().find(|hint| hint.kind == CROSSSLOT_HINT);
+        let hint = status.hints.iter().find(|hint| hint.kind == Kind::Crossslot.name());
         if let Some(hint) = hint.filter(|_| !is_shown) {
             say_err!("hint: {}; {}", hint.what, hint.advice);
         }

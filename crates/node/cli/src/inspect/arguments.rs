@@ -177,8 +177,8 @@ pub struct QueuesArguments {
 
 #[derive(Debug, Args)]
 pub struct GroupsArguments {
-    /// Only the groups of this stream, with their consumers
-    #[arg(value_parser = text())]
+    /// Only the groups of this stream, with their consumers. Or a pattern, like --match
+    #[arg(value_name = "STREAM|PATTERN", value_parser = text())]
     pub stream: Option<Text>,
     /// Column to sort by
     #[arg(long, value_name = "COLUMN", default_value = "state", ignore_case = true, value_parser = column::<GroupColumn>())]

@@ -10,7 +10,7 @@ use rivermark_output::{is_closed, say, say_err};
 use rivermark_types::glob::glob_matches;
 use serde::Serialize;
 
-use crate::client::Client;
+use crate::client::{Client, Failure};
 use crate::inspect::arguments::{GroupsArguments, Selection, StreamsArguments};
 use crate::inspect::condition::Condition;
 use crate::inspect::repeat::{Verdict, repeat};
@@ -60,7 +60,8 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
 
 pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyhow::Result<Verdict> {
     let GroupsArguments { stream, sort, fail_if, fail_if_empty, selection, .. } = arguments;
-    let request = ListRequest { stream: stream.clone(), ..selection.request(*sort) };
+    let request =
+        as_name_or_pattern(client, ListRequest { stream: stream.clone(), ..selection.request(*sort) }).await;
     let check = Check { groups: request.clone(), streams: None };
     repeat(selection.watch, async || {
         let listing = client.ask(&request.path()).await?;
@@ -82,6 +83,23 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
         if fail_if.is_empty() { Ok(printed) } else { check.evaluate(client, fail_if).await }
     })
     .await
+}
+
+/// A stream of that very name wins, because names may have any character. A pattern that matches nothing stays a stream that is missing.
+async fn as_name_or_pattern(client: &Client, by_name: ListRequest<GroupColumn>) -> ListRequest<GroupColumn> {
+    let has_wildcard =
+        by_name.stream.as_ref().is_some_and(|name| name.0.iter().any(|byte| b"*?[".contains(byte)));
+    if !has_wildcard
+        || by_name.pattern.is_some()
+        || !matches!(client.get(&by_name.path()).await, Err(Failure::Missing(_)))
+    {
+        return by_name;
+    }
+    let by_pattern = ListRequest { pattern: by_name.stream.clone(), stream: None, ..by_name.clone() };
+    match client.ask::<Listing<GroupRow>>(&by_pattern.path()).await {
+        Ok(listing) if listing.matched == 0 && listing.gaps.is_empty() => by_name,
+        _ => by_pattern,
+    }
 }
 
 /// A typo or a deleted group must not look like a passed check.

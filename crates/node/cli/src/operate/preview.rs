@@ -4,6 +4,7 @@ use rivermark_cluster::preview::{Action, preview};
 use rivermark_cluster::{GoalChange, Topology};
 use rivermark_control::health::goal::statistics;
 use rivermark_inspect::status::{ClusterStatus, GoalStatus, describe_left, name_slots};
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, say};
 
 /// # Errors
@@ -46,6 +47,12 @@ pub(super) fn print(
         blockers: preview.blockers.iter().map(ToString::to_string).collect(),
         ..GoalStatus::default()
     };
+    result::record(json!({
+        "steps": Vec::from_iter(preview.actions.iter().map(describe)),
+        "bytes": left.bytes_left,
+        "seconds": left.seconds_left,
+        "blockers": left.blockers,
+    }));
     say!("{}; nothing was changed", describe_left(&left));
     Ok(())
 }

@@ -87,6 +87,24 @@ fn a_new_stream_is_empty_and_a_new_group_may_skip_old_entries() {
 }
 
 #[test]
+fn groups_takes_a_pattern_unless_a_stream_has_that_name() {
+    let server = Server::start();
+    let streams = |pattern: &str| {
+        let listed = rivermark(&server, &format!("groups '{pattern}' --sort stream --json"));
+        let listing: Value = serde_json::from_str(&listed.out).unwrap_or_default();
+        let rows = listing["rows"].as_array().into_iter().flatten();
+        Value::from_iter(rows.map(|row| row["stream"].clone()))
+    };
+    for stream in ["orders:eu", "orders:us", "mail"] {
+        server.perform(&format!("XGROUP CREATE {stream} workers $ MKSTREAM"));
+    }
+    wait_until(|| streams("orders:*") == json!(["orders:eu", "orders:us"]));
+    rivermark(&server, "groups 'ordres:*'").ends(1, "ordres:*");
+    server.perform("XGROUP CREATE orders:* workers $ MKSTREAM");
+    assert_eq!(streams("orders:*"), json!(["orders:*"]));
+}
+
+#[test]
 fn a_group_lists_and_redrives_only_its_own_letters() {
     let server = Server::start();
     server.perform(&(1..=1100).map(|id| format!("XADD jobs {id} job {id}\n")).collect::<String>());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivermark_inspect::status::{ClusterStatus, Finding, ShardStatus};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind, ShardStatus};
 use rivermark_output::human;
 use rivermark_wire::peer::{NodeStatus, Workload};
 
@@ -39,7 +39,7 @@ fn saturated_shards<'a>(workloads: &'a [&Workload]) -> impl Iterator<Item = Find
         let what = format!("shard {shard} applies writes or runs scripts nearly all the time, and more cores cannot speed that up");
         let advice = "look for slow commands and scripts with SLOWLOG GET. To use more shards, give the keys that a script or a \
             transaction uses together one hash tag, and run `rivermark cluster reshard`";
-        Finding::new("shard-saturated", what, advice).on(node).of(shard)
+        Finding::new(Kind::ShardSaturated, what, advice).on(node).of(shard)
     })
 }
 
@@ -72,7 +72,7 @@ fn few_shards(status: &ClusterStatus, workloads: &[&Workload]) -> Option<Finding
     let advice = format!(
         "if your pipelines and transactions each keep to one stream or hash tag, run `rivermark cluster reshard {count}`"
     );
-    Some(Finding::new("few-shards", what, advice))
+    Some(Finding::new(Kind::FewShards, what, advice))
 }
 
 /// The cluster pays for crossing shards, and needs them neither for its disks nor for its rate.
@@ -90,7 +90,7 @@ fn many_shards(status: &ClusterStatus, workloads: &[&Workload]) -> Option<Findin
         human::count(waits)
     );
     Some(Finding::new(
-        "many-shards",
+        Kind::ManyShards,
         what,
         "one shard would spare them these waits: run `rivermark cluster reshard 1`",
     ))
@@ -127,7 +127,7 @@ fn ordered_pipelines(workloads: &[&Workload]) -> Option<Finding> {
         human::count(waits)
     );
     let advice = "if those need not be ordered with commands for other streams, run `CONFIG SET pipeline-order relaxed`";
-    (waits >= AVOIDABLE_WAITS_PER_SECOND_MIN).then(|| Finding::new("ordered-pipelines", what, advice))
+    (waits >= AVOIDABLE_WAITS_PER_SECOND_MIN).then(|| Finding::new(Kind::OrderedPipelines, what, advice))
 }
 
 fn hot_slot(node: &NodeStatus, shards: &[ShardStatus], workloads: &[&Workload]) -> Option<Finding> {
@@ -157,7 +157,7 @@ fn hot_slot(node: &NodeStatus, shards: &[ShardStatus], workloads: &[&Workload]) 
     } else {
         "find its stream with `rivermark top` and CLUSTER KEYSLOT, and give it its own shard with `rivermark cluster isolate KEY`"
     };
-    Some(Finding::new("hot-slot", what, advice).on(node.id).of(shard))
+    Some(Finding::new(Kind::HotSlot, what, advice).on(node.id).of(shard))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use rivermark_cluster::Topology;
 use rivermark_cluster::archive::{self, Inventory, SILENT_MS_MAX};
-use rivermark_inspect::status::{ArchiveStatus, Finding, LostPoints};
+use rivermark_inspect::status::{ArchiveStatus, Finding, Kind, LostPoints};
 use rivermark_output::human;
 use rivermark_raft::RaftNode;
 use rivermark_types::{ShardId, UnixMillis};
@@ -71,7 +71,7 @@ pub(super) fn status(latest: &[&wire::ReplicaStatus]) -> Option<ArchiveStatus> {
 pub(super) fn findings(status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
     let warning = || {
         let what = format!("the archiver of {} has a problem", status.location);
-        (!status.warning.is_empty()).then(|| Finding::new("archive-warning", what, status.warning.clone()))
+        (!status.warning.is_empty()).then(|| Finding::new(Kind::ArchiveWarning, what, status.warning.clone()))
     };
     behind(status).or_else(warning).into_iter().chain(status.lost.map(|lost| shrunk(&status.location, lost)))
 }
@@ -106,7 +106,7 @@ fn behind(status: &ArchiveStatus) -> Option<Finding> {
     } else {
         "the store has not answered the archiver's request for a listing".to_owned()
     };
-    Some(Finding::new("archive-behind", what, advice))
+    Some(Finding::new(Kind::ArchiveBehind, what, advice))
 }
 
 fn shrunk(location: &str, LostPoints { noticed_at_ms, since_ms, is_total }: LostPoints) -> Finding {
@@ -122,7 +122,7 @@ fn shrunk(location: &str, LostPoints { noticed_at_ms, since_ms, is_total }: Lost
         (format!("the archive {location} has lost points from between {since} and {noticed} UTC"), check)
     };
     Finding::new(
-        "archive-shrunk",
+        Kind::ArchiveShrunk,
         what,
         format!("{check}. Find out what else changes its files, and then run {ACKNOWLEDGE}"),
     )
@@ -135,14 +135,14 @@ pub(super) fn hint(topology: &Topology, latest: &[&wire::ReplicaStatus]) -> Opti
         _ if topology.standby().is_read_only() => None,
         None => topology.expects_archive().then(|| {
             Finding::new(
-                "archive-expected",
+                Kind::ArchiveExpected,
                 "the cluster has no archive, but its data comes from a cluster that had one",
                 format!("start `rivermark backup --follow` with a new directory or prefix. {FORGET}"),
             )
         }),
         Some(archive) => archive.aged_out.map(|wire::LostPoints { noticed_at_ms, .. }| {
             Finding::new(
-                "archive-aged-out",
+                Kind::ArchiveAgedOut,
                 format!(
                     "the oldest points of the archive {} were found deleted or in cold storage at {} UTC",
                     archive.location,

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rivermark_inspect::status::Finding;
+use rivermark_inspect::status::{Finding, Kind};
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_server::security::tls::{Certificates, PeerCheck};
 use tokio_util::sync::CancellationToken;
 
 /// How soon a reload is noticed.
 const INTERVAL: Duration = Duration::from_millis(500);
-const KIND: &str = "certificate";
 
 pub struct CertificateCheck {
     certificates: Arc<Certificates>,
@@ -46,19 +45,27 @@ impl CertificateCheck {
         let mut findings = Vec::new();
         if let Err(error) = self.certificates.check().and_then(check_name) {
             let what = format!("new TLS connections to node {id} fail: {error}");
-            findings.push(Finding::new(KIND, what, "replace its certificate before you restart any node"));
+            findings.push(Finding::new(
+                Kind::Certificate,
+                what,
+                "replace its certificate before you restart any node",
+            ));
         }
         if let Some(error) = self.certificates.unusable_files() {
             let what = format!(
                 "node {id} keeps its previous certificates, because it cannot use its files: {error}"
             );
-            findings.push(Finding::new(KIND, what, "correct the files before you restart the node"));
+            findings.push(Finding::new(
+                Kind::Certificate,
+                what,
+                "correct the files before you restart the node",
+            ));
         }
         for (peer, reason) in self.peers.refusals() {
             let what = format!("new TLS connections from node {id} to node {peer} fail: {reason}");
             let advice = "before you restart any node, put the CAs of all nodes into each `tls-ca-cert-file`, and the host of each \
                 node's RPC address into its certificate";
-            findings.push(Finding::new(KIND, what, advice));
+            findings.push(Finding::new(Kind::Certificate, what, advice));
         }
         findings
     }

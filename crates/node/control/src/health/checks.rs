@@ -17,15 +17,13 @@ pub(crate) mod zones;
 use std::collections::BTreeSet;
 
 use rivermark_cluster::Topology;
-use rivermark_inspect::status::{ClusterStatus, Finding, Health, ReplicaReport, ShardStatus};
+use rivermark_inspect::status::{ClusterStatus, Finding, Health, Kind, ReplicaReport, ShardStatus};
 use rivermark_output::human;
 use rivermark_types::{ShardId, versions};
 use rivermark_wire::peer::{LostFile, NodeStatus, OtherCluster};
 
 pub use self::redundancy::is_membership_settled;
 use self::replicas::HISTORY_DAMAGED;
-
-const WRITES_REFUSED: &str = "writes-refused";
 
 pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(|node| check_node(status, node)).collect();
@@ -43,7 +41,7 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
         status.nodes.iter().filter(|node| node.reachable).map(|node| node.version.as_str()).collect();
     if versions.len() > 1 {
         findings.push(Finding::new(
-            "versions",
+            Kind::Versions,
             format!("nodes run different versions: {}", Vec::from_iter(versions).join(", ")),
             "finish the upgrade",
         ));
@@ -59,8 +57,8 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     findings.extend(goal::check(status));
     let has = |kind| findings.iter().any(|finding| finding.kind == kind);
     let lacks_leader = status.shards.is_empty() || active().any(|shard| shard.leader.is_none());
-    let is_down = lacks_leader || has(stalls::SHARD_STALLED);
-    let refuses_writes = has(WRITES_REFUSED);
+    let is_down = lacks_leader || has(Kind::ShardStalled.name());
+    let refuses_writes = has(Kind::WritesRefused.name());
     findings.retain(|finding| !refusals::is_explained(finding, status, is_down, refuses_writes));
     let health = match () {
         () if is_down => Health::Down,
@@ -86,14 +84,14 @@ pub(crate) fn unfinished_upgrade(topology: &Topology) -> Option<Finding> {
     let what = "the cluster still has the version of an earlier release";
     let advice = "once all nodes and routers are upgraded, run `rivermark cluster finish-upgrade`. \
         After that, nodes cannot go back to an earlier release";
-    topology.cluster_id().map(|_| Finding::new("upgrade-unfinished", what, advice))
+    topology.cluster_id().map(|_| Finding::new(Kind::UpgradeUnfinished, what, advice))
 }
 
 fn unfinished_restore() -> Finding {
     let what = "a restore is unfinished, so streams may be missing or incomplete";
     let advice = "if `rivermark restore` is no longer running, run the same command again to resume it, or abandon \
         it with `rivermark restore --abandon`";
-    Finding::new("restore-unfinished", what, advice)
+    Finding::new(Kind::RestoreUnfinished, what, advice)
 }
 
 /// The writes that are refused because of this node's memory or disk. A shortage of either comes first, because raising
@@ -134,7 +132,7 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
     if !node.largest_data.is_empty() {
         what = format!("{what}: {}", node.largest_data);
     }
-    Some(Finding::new(WRITES_REFUSED, what, advice).on(id))
+    Some(Finding::new(Kind::WritesRefused, what, advice).on(id))
 }
 
 fn disk_remedy(node: &NodeStatus) -> String {
@@ -161,7 +159,7 @@ fn check_node(status: &ClusterStatus, node: &NodeStatus) -> Vec<Finding> {
     for other in &node.detours {
         let what = format!("node {id} reaches node {other} only through a relay");
         let advice = "check the network between the two nodes: the direct connection is down in at least one direction";
-        findings.push(Finding::new("detour", what, advice));
+        findings.push(Finding::new(Kind::Detour, what, advice));
     }
     if node.is_draining {
         let advice = format!(
@@ -169,11 +167,11 @@ fn check_node(status: &ClusterStatus, node: &NodeStatus) -> Vec<Finding> {
              remove-node {id}`"
         );
         let what = format!("node {id} is drained and accepts no new replicas");
-        findings.push(Finding::new("drained", what, advice));
+        findings.push(Finding::new(Kind::Drained, what, advice));
     }
     if node.is_stopping {
         let what = format!("node {id} is shutting down");
-        findings.push(Finding::new("node-stopping", what, "restart it before you stop another node"));
+        findings.push(Finding::new(Kind::NodeStopping, what, "restart it before you stop another node"));
     }
     findings.extend(node.findings.iter().cloned().map(Finding::from));
     findings.extend(node.lost_files.iter().map(|file| lost_writes(id, file)));
@@ -186,7 +184,7 @@ fn cluster_conflict(node: u64, OtherCluster { id, addresses }: &OtherCluster) ->
         format!("node {node} is also a member of cluster {id}, whose nodes run at {}", addresses.join(", "));
     let advice = "find out which cluster has your data, and back up both. If it is the other one, start this node with a new, empty \
         data-dir, and it joins that cluster. Otherwise stop those nodes, or remove this node from their cluster";
-    Finding::new("cluster-conflict", what, advice)
+    Finding::new(Kind::ClusterConflict, what, advice)
 }
 
 fn lost_writes(node: u64, LostFile { shard, path }: &LostFile) -> Finding {
@@ -195,7 +193,7 @@ fn lost_writes(node: u64, LostFile { shard, path }: &LostFile) -> Finding {
         "the shard was recovered, or a data directory was restored from a copy. On node {node}, `rivermark lost-writes {path}` prints \
          the writes. Resend the ones you need, then move the file away to clear this finding"
     );
-    Finding::new("writes-lost", what, advice).of(*shard)
+    Finding::new(Kind::WritesLost, what, advice).of(*shard)
 }
 
 fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
@@ -214,7 +212,7 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
     }
     let damaged = shard.replicas.iter().filter(|replica| replica.failure_kind == HISTORY_DAMAGED);
     findings.extend(damaged.map(|ReplicaReport { node, failure, advice, .. }| {
-        Finding::new(HISTORY_DAMAGED, format!("shard {} on node {node}: {failure}", shard.id), advice)
+        Finding::new(Kind::HistoryDamaged, format!("shard {} on node {node}: {failure}", shard.id), advice)
             .on(*node)
     }));
     findings.extend(shard.waiting_dead_letters.iter().map(super::values::finding));

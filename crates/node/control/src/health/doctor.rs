@@ -1,7 +1,7 @@
 //! Examines the cluster: collects the findings of the status, and compares the replicas of each shard.
 
 use futures_util::future::join_all;
-use rivermark_inspect::status::{Finding, active_shards};
+use rivermark_inspect::status::{Finding, Kind, active_shards};
 use rivermark_raft::Comparison;
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_types::LogIndex;
@@ -68,7 +68,7 @@ pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -
     findings.extend(compared.iter().flat_map(check_comparison));
     if topology.cluster_id().is_none() {
         let what = "this node has not joined its cluster";
-        findings.push(Finding::new("not-joined", what, "check its log and initial-nodes"));
+        findings.push(Finding::new(Kind::NotJoined, what, "check its log and initial-nodes"));
     }
     DoctorReport {
         is_sound: findings.is_empty(),
@@ -80,7 +80,7 @@ pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -
 }
 
 fn ignored_password_hint((node, warning): (u64, String)) -> Finding {
-    Finding::new("ignored-password", format!("WARNING: node {node} requires no password"), warning)
+    Finding::new(Kind::IgnoredPassword, format!("WARNING: node {node} requires no password"), warning)
 }
 
 fn check_comparison(comparison: &Comparison) -> Vec<Finding> {
@@ -88,18 +88,22 @@ fn check_comparison(comparison: &Comparison) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(reason) = &comparison.index {
         let what = format!("the replicas of shard {shard} could not be compared ({reason})");
-        findings.push(Finding::new("not-compared", what, "run doctor again when the shard serves"));
+        findings.push(Finding::new(Kind::NotCompared, what, "run doctor again when the shard serves"));
     }
     if comparison.differs() {
         let what = format!("replicas of shard {shard} differ");
         let advice = "keep the data directories of all its nodes, and report this as a bug";
-        findings.push(Finding::new("replicas-differ", what, advice));
+        findings.push(Finding::new(Kind::ReplicasDiffer, what, advice));
     }
     if comparison.index.is_ok() {
         for (node, digest) in &comparison.digests {
             if let Err(reason) = digest {
                 let what = format!("shard {shard} on node {node} could not be compared ({reason})");
-                findings.push(Finding::new("no-digest", what, "run doctor again when the node is reachable"));
+                findings.push(Finding::new(
+                    Kind::NoDigest,
+                    what,
+                    "run doctor again when the node is reachable",
+                ));
             }
         }
     }

@@ -13,7 +13,7 @@ use rivermark_cluster::planner::{self, Absences, Plan};
 use rivermark_cluster::{Adoption, Topology};
 use rivermark_commands::limit::Limit;
 use rivermark_config::{Config, GoalFile, Role};
-use rivermark_inspect::status::{ClusterStatus, Finding};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind};
 use rivermark_inspect::usage::Usage;
 use rivermark_raft::{Failure, ReplicaStatus, TIME_AHEAD_MAX_MS, offload};
 use rivermark_server::clients::Clients;
@@ -469,7 +469,11 @@ impl HealthMonitor {
     fn goal_file_hints(&self) -> Vec<Finding> {
         let reasons = self.adoption().map(|read| read.map_or_else(|reason| vec![reason], |it| it.refusals));
         let what = format!("the cluster does not follow {}", self.config.goal_file.display());
-        reasons.into_iter().flatten().map(|reason| Finding::new("goal-file-refused", &what, reason)).collect()
+        reasons
+            .into_iter()
+            .flatten()
+            .map(|reason| Finding::new(Kind::GoalFileRefused, &what, reason))
+            .collect()
     }
 
     /// Plans the steps to a topology's goal, from what the nodes report now.

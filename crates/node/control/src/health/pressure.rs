@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rivermark_inspect::status::Finding;
+use rivermark_inspect::status::{Finding, Kind};
 use rivermark_wire::peer::ResourcePressure;
 
 /// Out of step with the 100 ms period of container CPU quotas, so that throttling shows. Each sample therefore wakes an
@@ -67,17 +67,21 @@ pub fn findings(own: &ResourcePressure, node: u64, others: &[ResourcePressure]) 
         if own.stalled_percent >= STALLED_PERCENT_MAX { slow("disk", |of| of.disk_latency_ms) } else { None };
     let checks = [
         (
-            "disk-slow",
+            Kind::DiskSlow,
             slow("disk", |of| of.disk_wait_ms).or(slow_files),
             "check the disk and what else uses it",
         ),
         (
-            "processor-slow",
+            Kind::ProcessorSlow,
             slow("CPU scheduling", |of| of.processor_wait_ms),
             "check its load, CPU limit and swapping",
         ),
-        ("memory-short", short(own.lacks_memory, "memory"), "trim streams, or give it more memory"),
-        ("disk-short", short(own.lacks_disk_room, "disk space"), "free up disk space before the node stops"),
+        (Kind::MemoryShort, short(own.lacks_memory, "memory"), "trim streams, or give it more memory"),
+        (
+            Kind::DiskShort,
+            short(own.lacks_disk_room, "disk space"),
+            "free up disk space before the node stops",
+        ),
     ];
     let found = checks.into_iter().filter_map(|(kind, what, remedy)| {
         Some(

@@ -2,7 +2,7 @@
 
 use rivermark_cluster::Topology;
 use rivermark_commands::command::Role;
-use rivermark_inspect::status::{Finding, StandbyStatus};
+use rivermark_inspect::status::{Finding, Kind, StandbyStatus};
 use rivermark_output::{human, printable};
 use rivermark_raft::RaftNode;
 use rivermark_types::UnixMillis;
@@ -61,7 +61,7 @@ pub(super) fn hint(status: &StandbyStatus) -> Finding {
         if status.selection.is_empty() { String::new() } else { format!(" ({})", status.selection) };
     let what = format!("this cluster is a standby of {}{selection}, and its copy is {copy}", status.source);
     Finding::new(
-        "standby",
+        Kind::Standby,
         what,
         "it refuses writes, and its queues are suspended, until `rivermark promote`",
     )
@@ -73,7 +73,7 @@ pub(super) fn findings(status: &StandbyStatus) -> impl Iterator<Item = Finding> 
 
 fn not_one_instant() -> Finding {
     Finding::new(
-        "standby-not-one-instant",
+        Kind::StandbyNotOneInstant,
         "the standby's copy was made key by key, so it is not one instant of its source: after a promotion, keys can be from different \
          times",
         "run the follower of this release, `rivermark import --standby`, which switches the copy to points. If the standby lacks the \
@@ -86,7 +86,7 @@ fn finding(status: &StandbyStatus) -> Option<Finding> {
     if status.is_promoting {
         let advice = "if `rivermark promote` is no longer running, run it again";
         return Some(Finding::new(
-            "promotion-unfinished",
+            Kind::PromotionUnfinished,
             "a promotion is unfinished, so the cluster refuses writes",
             advice,
         ));
@@ -100,7 +100,7 @@ fn finding(status: &StandbyStatus) -> Option<Finding> {
     };
     let Some(silent_ms) = status.follower_silent_ms else {
         return Some(Finding::new(
-            "standby-behind",
+            Kind::StandbyBehind,
             "the age of the standby's copy is unknown",
             "no replica of shard 0 answers: start the nodes that are down",
         ));
@@ -108,7 +108,7 @@ fn finding(status: &StandbyStatus) -> Option<Finding> {
     if silent_ms > SILENT_MS_MAX {
         let what = format!("the standby's follower has been silent for {}", human::duration(silent_ms));
         let usual = "start `rivermark import --standby`, and read its output. If the source is lost, run `rivermark promote`";
-        return Some(Finding::new("follower-gone", what, advice(usual)));
+        return Some(Finding::new(Kind::FollowerGone, what, advice(usual)));
     }
     let what = match status.age_ms {
         None => "the standby's copy is incomplete".to_owned(),
@@ -118,11 +118,11 @@ fn finding(status: &StandbyStatus) -> Option<Finding> {
         Some(_) if status.warning.is_empty() => return None,
         Some(_) => {
             let what = "the standby's follower has found a problem, and goes on copying";
-            return Some(Finding::new("follower-warning", what, status.warning.clone()));
+            return Some(Finding::new(Kind::FollowerWarning, what, status.warning.clone()));
         }
     };
     Some(Finding::new(
-        "standby-behind",
+        Kind::StandbyBehind,
         what,
         advice("the follower is copying, and its output shows the progress"),
     ))
@@ -139,7 +139,7 @@ pub(super) fn suspension_hint(latest: &[&wire::ReplicaStatus]) -> Option<Finding
     );
     let advice = "their jobs are not retried, and ordered groups deliver nothing. Let the import finish, or send `XIMPORT END key` \
                   to use a copy as it is. `rivermark groups` marks them";
-    Some(Finding::new("streams-suspended", what, advice))
+    Some(Finding::new(Kind::StreamsSuspended, what, advice))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivermark_inspect::status::{Finding, ValueTotals, WaitingDeadLetters};
+use rivermark_inspect::status::{Finding, Kind, ValueTotals, WaitingDeadLetters};
 use rivermark_output::{human, printable};
 use rivermark_wire::peer as wire;
 
@@ -30,7 +30,7 @@ pub(super) fn finding(waiting: &WaitingDeadLetters) -> Finding {
         human::count(*count)
     );
     let advice = "stop the program that writes that key, and rename or delete the key. Then they arrive";
-    Finding::new("dead-letters-waiting", what, advice)
+    Finding::new(Kind::DeadLettersWaiting, what, advice)
 }
 
 /// Advice for a cluster that is out of space.

@@ -4,7 +4,7 @@
 
 mod exposition;
 mod queues;
-mod series;
+pub(crate) mod series;
 mod sharing;
 mod streams;
 
@@ -372,8 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn every_series_is_documented_and_exported() {
-        let documentation = include_str!("../../../../../docs/reference/metrics.md");
+    fn every_series_is_exported() {
         let source = concat!(
             include_str!("metrics.rs"),
             include_str!("metrics/streams.rs"),
@@ -381,10 +380,6 @@ mod tests {
             include_str!("metrics/sharing.rs")
         );
         for Series { name, .. } in SERIES {
-            assert!(
-                documentation.contains(&format!("`{name}`")),
-                "{name} is not in docs/reference/metrics.md"
-            );
             assert!(source.contains(&format!("\"{name}\"")), "{name} is listed but never exported");
         }
     }

@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use rivermark_cluster::Command;
 use rivermark_cluster::archive::ArchiveChange;
 use rivermark_commands::point::KeySummary;
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, say};
 use rivermark_raft::check_upgrade_window;
 use rivermark_types::versions;
@@ -17,7 +18,7 @@ use super::format::{Defect, Header, Record};
 use super::index::{Index, read_body, read_part};
 use super::reader::Archive;
 use super::replay::Edits;
-use super::report::describe;
+use super::report::{Line, describe};
 use super::source::RemoteSource;
 use super::store::{self, Store};
 use super::timeline::{Entry, restorable, sequence_of};
@@ -189,9 +190,11 @@ fn print_entries(archive: &Archive, mut entries: Vec<Entry>) -> anyhow::Result<(
         let is_deleted = |name| archive.index.0.contains_key(&name) && !present.0.contains_key(&name);
         entries.retain(|entry| !is_deleted(sequence_of(entry).file()));
     }
-    for line in describe(&entries) {
+    let lines = describe(&entries);
+    for line in &lines {
         say!("{line}");
     }
+    result::record(json!({ "timeline": Vec::from_iter(lines.iter().map(Line::json)) }));
     let is_bad = |entry: &&Entry| entry.as_ref().is_err_and(|bad| bad.defect != Defect::Cold);
     match entries.iter().filter(is_bad).count() as u64 {
         0 => Ok(()),

@@ -1,7 +1,10 @@
 //! Describes the points of an archive.
 
+use std::fmt;
+
 use rivermark_output::human;
 use rivermark_types::UnixMillis;
+use serde_json::{Value, json};
 
 use super::format::{Defect, Header};
 use super::timeline::{Entry, restorable};
@@ -10,8 +13,47 @@ use super::timeline::{Entry, restorable};
 const GAP_INTERVALS: u64 = 3;
 const GAP_MS_MIN: u64 = 3000;
 
+pub(super) enum Line {
+    /// Points that can be restored, and that follow each other.
+    Run { points: u64, first: UnixMillis, last: UnixMillis, bytes: u64 },
+    /// A gap, a flush or a bad file.
+    Event(String),
+}
+
+impl Line {
+    pub fn json(&self) -> Value {
+        match self {
+            Self::Run { points, first, last, bytes } => {
+                json!({ "points": points, "first_ms": first.get(), "last_ms": last.get(), "bytes": bytes })
+            }
+            Self::Event(event) => json!({ "event": event }),
+        }
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Run { points: 1, first, bytes, .. } => {
+                write!(out, "1 point at {}, {}", exact(*first), human::bytes(*bytes))
+            }
+            Self::Run { points, first, last, bytes } => {
+                write!(
+                    out,
+                    "{} points from {} to {}, {}",
+                    human::count(*points),
+                    exact(*first),
+                    exact(*last),
+                    human::bytes(*bytes)
+                )
+            }
+            Self::Event(event) => out.write_str(event),
+        }
+    }
+}
+
 /// A line for each run of points that can be restored, and for what lies between two runs.
-pub(super) fn describe(entries: &[Entry]) -> Vec<String> {
+pub(super) fn describe(entries: &[Entry]) -> Vec<Line> {
     let mut lines = Vec::new();
     let mut run: Vec<&Header> = Vec::new();
     let mut earlier = None;
@@ -32,7 +74,7 @@ pub(super) fn describe(entries: &[Entry]) -> Vec<String> {
         if event.is_some() || is_apart {
             lines.extend(describe_run(&std::mem::take(&mut run)));
         }
-        lines.extend(event);
+        lines.extend(event.map(Line::Event));
         run.extend(point);
     }
     lines.extend(describe_run(&run));
@@ -62,14 +104,9 @@ pub(super) fn gap_ms(earlier: &Header, later: &Header) -> Option<u64> {
     (later.follows(earlier) && ms > usual_ms).then_some(ms)
 }
 
-fn describe_run(run: &[&Header]) -> Option<String> {
-    let (first, last) = (exact(run.first()?.time), exact(run.last()?.time));
-    let size = human::bytes(run.iter().map(|header| header.bytes()).sum());
-    Some(if run.len() == 1 {
-        format!("1 point at {first}, {size}")
-    } else {
-        format!("{} points from {first} to {last}, {size}", human::count(run.len() as u64))
-    })
+fn describe_run(run: &[&Header]) -> Option<Line> {
+    let bytes = run.iter().map(|header| header.bytes()).sum();
+    Some(Line::Run { points: run.len() as u64, first: run.first()?.time, last: run.last()?.time, bytes })
 }
 
 /// As `--at` takes it.

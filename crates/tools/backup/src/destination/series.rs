@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, say};
 
 use crate::bucket::{Prefix, is_url};
@@ -41,7 +42,7 @@ impl Series {
             }
             None => file_names(&self.directory),
         };
-        let mut errors = Vec::new();
+        let (mut removed, mut errors) = (Vec::new(), Vec::new());
         for name in names.with_context(failed)?.iter().filter(|name| precedes(name, &oldest)) {
             let path = self.directory.join(name);
             let deleted = match &bucket {
@@ -49,10 +50,14 @@ impl Series {
                 None => fs::remove_file(&path).map_err(Into::into),
             };
             match deleted {
-                Ok(()) => say!("deleted {}", path.display()),
+                Ok(()) => {
+                    say!("deleted {}", path.display());
+                    removed.push(path.display().to_string());
+                }
                 Err(error) => errors.push(format!("{}: {error:#}", path.display())),
             }
         }
+        result::record(json!({ "deleted": removed }));
         ensure!(
             errors.is_empty(),
             "the backup is complete, but these old ones could not be deleted: {}",

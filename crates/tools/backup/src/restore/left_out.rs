@@ -16,7 +16,7 @@ const NAMED_MAX: usize = 100;
 
 #[derive(Default)]
 pub(super) struct LeftOut {
-    count: u64,
+    pub count: u64,
     /// The largest, by their names in the backup.
     largest: BTreeSet<(Reverse<u64>, StreamKey)>,
 }

@@ -4,6 +4,7 @@ use rivermark_commands::command::{
     Cursors, Joined, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup,
 };
 use rivermark_commands::value::ValueType;
+use rivermark_output::result::{self, json};
 use rivermark_output::{human, printable, say, say_err};
 
 use crate::chain::Policies;
@@ -106,6 +107,13 @@ impl MergeReport {
     /// # Errors
     /// Some keys are unchanged or incomplete.
     pub fn report(&self, mode: MergeMode) -> anyhow::Result<()> {
+        result::record(json!({
+            "merged": { "streams": self.streams, "entries": self.sum.entries, "groups": self.sum.groups },
+            "joined": { "keys": self.joins.keys, "members": self.joins.members },
+            "kept": self.differing.count,
+            "left_out": self.left_out.count,
+            "not_merged": self.failures,
+        }));
         let streams = counted(self.streams, "stream that exists", "streams that exist");
         let verb = if mode == MergeMode::DryRun { "would merge" } else { "merged" };
         say!("{verb} {} into {streams}", contents(&self.sum));

@@ -1,5 +1,6 @@
 //! Counts the keys that a restore has created, for its report.
 
+use rivermark_output::result::{self, json};
 use rivermark_output::say;
 
 use crate::chain::Policies;
@@ -24,6 +25,9 @@ impl Restored {
     }
 
     pub fn report(&self, metadata: &str) {
+        result::record(
+            json!({ "totals": self.alive.json(), "expired": self.expired.streams + self.expired.values }),
+        );
         say!("restored {}; {metadata}", self.alive);
         for (count, one, many) in [
             (self.expired.streams, "more stream has", "more streams have"),

@@ -3,6 +3,8 @@
 use rivermark_wire::peer as wire;
 use serde::{Deserialize, Serialize};
 
+use super::kinds::Kind;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
@@ -49,8 +51,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub fn new(kind: &str, what: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { what: what.into(), advice: advice.into(), kind: kind.to_owned(), ..Self::default() }
+    pub fn new(kind: Kind, what: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { what: what.into(), advice: advice.into(), kind: kind.name().to_owned(), ..Self::default() }
     }
 
     pub fn on(self, node: u64) -> Self {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rivermark_inspect::status::Finding;
+use rivermark_inspect::status::{Finding, Kind};
 use rivermark_output::human;
 use rivermark_server::clients::pubsub::Subscribers;
 use rivermark_server::clients::sentinel::Sentinel;
@@ -13,9 +13,7 @@ use rivermark_server::telemetry::Telemetry;
 use rivermark_shards::{Counters, RefusalCause, ScriptRefusal};
 use rivermark_wire::peer::NodeStatus;
 
-use super::leaders::PASSED_OVER;
-use super::limits::{self, USER_LIMIT};
-use super::pins::{PINNED_DISK, PINNED_MEMORY};
+use super::limits;
 use super::refusals::{self, HINT_PREFIX, RefusalLog};
 
 const LOG_TARGET: &str = "rivermark_server::health::checks::clients";
@@ -23,7 +21,6 @@ const NOTIFICATION_PREFIXES: [&str; 5] =
     ["__keyspace@", "__keyevent@", "__keyspace*", "__keyevent*", "__key*"];
 /// How many master names or scripts a hint lists.
 const NAMES_MAX: usize = 4;
-const REFUSED_SCRIPTS: &str = "refused-scripts";
 /// The hint about the cache of scripts comes when the loaded ones take this much of it.
 const CACHE_HINT_PERCENT: usize = 75;
 
@@ -95,7 +92,7 @@ impl ClientHints {
         );
         let advice =
             "give each program its own database with SELECT and deny it FLUSHALL, or give it its own cluster";
-        (names.len() > 1).then(|| Finding::new("sentinel-names", what, advice))
+        (names.len() > 1).then(|| Finding::new(Kind::SentinelNames, what, advice))
     }
 
     fn refused_scripts(&self) -> Option<Finding> {
@@ -114,7 +111,7 @@ impl ClientHints {
             "{advice}. A library may hide the error. The hint ends ten minutes after the last refusal, or with CONFIG RESETSTAT on node {}",
             self.cluster.id()
         );
-        Some(Finding::new(REFUSED_SCRIPTS, what, advice))
+        Some(Finding::new(Kind::RefusedScripts, what, advice))
     }
 
     fn script_cache(&self) -> Option<Finding> {
@@ -126,7 +123,7 @@ impl ClientHints {
             human::bytes(size as u64)
         );
         let advice = "a program probably puts its data into the text of its scripts: let it pass arguments. SCRIPT FLUSH empties the cache";
-        (loaded * 100 >= size * CACHE_HINT_PERCENT).then(|| Finding::new("script-cache", what, advice))
+        (loaded * 100 >= size * CACHE_HINT_PERCENT).then(|| Finding::new(Kind::ScriptCache, what, advice))
     }
 
     fn notifications(&self) -> Option<Finding> {
@@ -139,7 +136,7 @@ impl ClientHints {
         );
         let advice =
             "find it with CLIENT LIST TYPE pubsub. To act at a deadline, add a delayed entry to a stream";
-        Some(Finding::new("keyspace-notifications", what, advice))
+        Some(Finding::new(Kind::KeyspaceNotifications, what, advice))
     }
 }
 
@@ -168,7 +165,13 @@ pub(crate) fn reported<'a>(responses: impl Iterator<Item = &'a NodeStatus>) -> V
         for (node, hints) in [(response.id, &response.hints)].into_iter().chain(of_routers) {
             for hint in hints {
                 let owner = if hint.kind.starts_with(HINT_PREFIX)
-                    || [PASSED_OVER, PINNED_DISK, PINNED_MEMORY, USER_LIMIT].contains(&&*hint.kind)
+                    || [
+                        Kind::PassedOver.name(),
+                        Kind::PinnedDisk.name(),
+                        Kind::PinnedMemory.name(),
+                        Kind::UserLimit.name(),
+                    ]
+                    .contains(&&*hint.kind)
                 {
                     Some(node)
                 } else {

@@ -1,7 +1,7 @@
 //! Checks that every shard has its number of replicas, and says what becomes of those on a node that is down.
 
 use rivermark_cluster::planner::are_too_many_away;
-use rivermark_inspect::status::{ClusterStatus, Finding, ReplicaReport, ShardState, ShardStatus};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind, ReplicaReport, ShardState, ShardStatus};
 use rivermark_output::human;
 use rivermark_raft::RefusedSnapshot;
 use rivermark_types::ShardId;
@@ -20,7 +20,7 @@ pub fn hint(nodes: &[NodeStatus], replication: u32) -> Option<Finding> {
     };
     let advice =
         format!("there are nodes for {possible}: run `rivermark cluster set-replication {possible}`");
-    (1..possible).contains(&replication).then(|| Finding::new("few-replicas", what, advice))
+    (1..possible).contains(&replication).then(|| Finding::new(Kind::FewReplicas, what, advice))
 }
 
 /// A recovery leaves a shard on the nodes that responded.
@@ -30,7 +30,7 @@ pub(super) fn check_shard(status: &ClusterStatus, shard: &ShardStatus) -> Option
     let is_raised = status.goal.as_ref().is_some_and(|goal| goal.replication.is_some());
     let what = format!("shard {} has only {count} of {wanted} replicas", shard.id);
     let advice = "it gets the others once enough nodes respond and have room: start or add nodes";
-    (count < wanted && !is_raised).then(|| Finding::new("replicas-missing", what, advice).of(shard.id))
+    (count < wanted && !is_raised).then(|| Finding::new(Kind::ReplicasMissing, what, advice).of(shard.id))
 }
 
 pub fn unverified(shard: ShardId, reason: &str) -> Finding {
@@ -39,7 +39,7 @@ pub fn unverified(shard: ShardId, reason: &str) -> Finding {
     );
     let advice = "keep all its nodes running, so that they can repair each other. If entries stay damaged, copy the data directories, \
                   and remove the entries with XDELDAMAGED";
-    Finding::new("replicas-unverified", what, advice).of(shard.get())
+    Finding::new(Kind::ReplicasUnverified, what, advice).of(shard.get())
 }
 
 pub fn no_room_for_snapshot(shard: ShardId, refused: RefusedSnapshot) -> Finding {
@@ -51,7 +51,7 @@ pub fn no_room_for_snapshot(shard: ShardId, refused: RefusedSnapshot) -> Finding
         "enlarge the disk by at least {} MiB, or delete keys",
         refused.missing_bytes.div_ceil(1 << 20)
     );
-    Finding::new("snapshot-too-large", what, advice).of(shard.get())
+    Finding::new(Kind::SnapshotTooLarge, what, advice).of(shard.get())
 }
 
 fn intact_replicas(shard: &ShardStatus) -> usize {
@@ -67,7 +67,7 @@ pub(super) fn check_retired(shard: &ShardStatus) -> Option<Finding> {
         "backups and resharding wait for it. Start its nodes or, if they are lost for good, run `rivermark cluster recover {id}`"
     );
     (shard.state == ShardState::Retired && is_down).then(|| {
-        Finding::new("retired-shard-down", format!("retired shard {id} has no leader"), advice).of(id)
+        Finding::new(Kind::RetiredShardDown, format!("retired shard {id} has no leader"), advice).of(id)
     })
 }
 
@@ -84,7 +84,7 @@ pub(super) fn no_leader(shard: &ShardStatus) -> Finding {
     } else if intact == 0 {
         advice += ". If all are lost for good, save the other shards with `rivermark backup --partial`";
     }
-    Finding::new("no-leader", format!("shard {id} has no leader"), advice)
+    Finding::new(Kind::NoLeader, format!("shard {id} has no leader"), advice)
 }
 
 pub(super) fn unreachable(status: &ClusterStatus, node: &NodeStatus) -> Finding {
@@ -123,5 +123,5 @@ pub(super) fn unreachable(status: &ClusterStatus, node: &NodeStatus) -> Finding 
         }
     };
     let advice = format!("start it, or check its network. {outlook}");
-    Finding::new("node-unreachable", format!("node {id} is unreachable"), advice).on(id)
+    Finding::new(Kind::NodeUnreachable, format!("node {id} is unreachable"), advice).on(id)
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_acl::password;
 use rivermark_cluster::users::{Login, Passwords};
 use rivermark_cluster::{DEFAULT_USER, Topology};
-use rivermark_inspect::status::Finding;
+use rivermark_inspect::status::{Finding, Kind};
 use rivermark_types::NodeId;
 use rivermark_wire::peer::{ConfiguredPassword, NodeStatus};
 
@@ -55,7 +55,7 @@ pub(crate) fn open_ports<'a>(responses: impl Iterator<Item = &'a NodeStatus>) ->
     );
     let advice = "generate a secret with `rivermark secret`, and add the same `cluster-secret = \"…\"` to the \
         configuration of every node; docs/operating/security.md has the steps for a running cluster";
-    Some(Finding::new("open-port", what, advice))
+    Some(Finding::new(Kind::OpenPort, what, advice))
 }
 
 fn name_nodes(nodes: impl IntoIterator<Item = u64>) -> Option<String> {
@@ -112,7 +112,7 @@ impl ConfiguredPasswords {
     fn second_password(&self) -> Option<Finding> {
         let nodes = self.nodes_where(|report| report.password.is_some_and(|it| it.has_second))?;
         let advice = "once all clients use the new password, write it to `requirepass-file`, and then remove the second file";
-        Some(Finding::new("second-password", format!("a second password is in force on {nodes}"), advice))
+        Some(Finding::new(Kind::SecondPassword, format!("a second password is in force on {nodes}"), advice))
     }
 
     fn unusable_file(&self) -> Option<Finding> {
@@ -120,7 +120,7 @@ impl ConfiguredPasswords {
         let what =
             format!("a password file is blank or unreadable on {nodes}, so a restart there would fail");
         let advice = "correct the file that the log names. The previous passwords stay in force until then";
-        Some(Finding::new("password-file-unusable", what, advice))
+        Some(Finding::new(Kind::PasswordFileUnusable, what, advice))
     }
 
     fn difference(&self) -> Option<Finding> {
@@ -140,7 +140,7 @@ impl ConfiguredPasswords {
             }
         };
         Some(Finding::new(
-            "passwords-differ",
+            Kind::PasswordsDiffer,
             what,
             "give every node the same `requirepass-file` and `requirepass-second-file`. A node reloads them when they change",
         ))
@@ -160,7 +160,7 @@ impl ConfiguredPasswords {
         );
         let advice = "to use it, run `CONFIG SET requirepass PASSWORD`. Otherwise correct or remove `requirepass` and \
             `requirepass-file`, and restart";
-        Some(Finding::new("password-overridden", what, advice))
+        Some(Finding::new(Kind::PasswordOverridden, what, advice))
     }
 
     /// Why a node without a password must not store the user `default`, which would replace the other nodes' password. `is_open`

@@ -1,6 +1,6 @@
 //! Tells the progress towards a goal from a fault. A shard keeps all its voters while a replica moves, so the cluster stays healthy.
 
-use rivermark_inspect::status::{ClusterStatus, Finding};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind};
 use rivermark_output::human;
 
 /// A goal without any progress for this long needs an operator.
@@ -25,7 +25,7 @@ pub(super) fn check(status: &ClusterStatus) -> Option<Finding> {
     } else {
         format!(". `rivermark cluster cancel` drops the goal{limit}")
     };
-    Some(Finding::new("goal-blocked", what, format!("{cause}{way_out}")))
+    Some(Finding::new(Kind::GoalBlocked, what, format!("{cause}{way_out}")))
 }
 
 /// Whether a finding only describes a step towards the goal.

@@ -1,10 +1,8 @@
 //! Explains why a node that keeps failing leads no shard.
 
-use rivermark_inspect::status::Finding;
+use rivermark_inspect::status::{Finding, Kind};
 use rivermark_raft::Hold;
 use rivermark_types::NodeId;
-
-pub(super) const PASSED_OVER: &str = "passed-over";
 
 /// The hold after a single failure is too short to be worth a hint.
 pub(crate) fn passed_over(node: NodeId, Hold { failures, last, remaining }: Hold) -> Option<Finding> {
@@ -14,5 +12,5 @@ pub(crate) fn passed_over(node: NodeId, Hold { failures, last, remaining }: Hold
         last.description()
     );
     let advice = "check its machine, its network and its log. It still leads if no other node can";
-    (failures > 1).then(|| Finding::new(PASSED_OVER, what, advice))
+    (failures > 1).then(|| Finding::new(Kind::PassedOver, what, advice))
 }

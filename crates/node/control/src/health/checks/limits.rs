@@ -1,7 +1,7 @@
 //! Hints for the databases and users that are near a limit, or at it.
 
 use rivermark_commands::limit::Owner;
-use rivermark_inspect::status::Finding;
+use rivermark_inspect::status::{Finding, Kind};
 use rivermark_inspect::usage::amount;
 use rivermark_server::telemetry::limit_uses::LimitUse;
 use rivermark_types::NodeId;
@@ -9,9 +9,6 @@ use rivermark_types::NodeId;
 /// The alert has the same threshold.
 const NEAR_RATIO: f64 = 0.8;
 const NAMES_MAX: usize = 5;
-const DATABASE_LIMIT: &str = "database-limit";
-/// Each node has its own.
-pub(super) const USER_LIMIT: &str = "user-limit";
 
 /// `uses` has the fullest first.
 pub(super) fn hints(node: NodeId, uses: &[LimitUse]) -> Vec<Finding> {
@@ -20,13 +17,13 @@ pub(super) fn hints(node: NodeId, uses: &[LimitUse]) -> Vec<Finding> {
     let raise = "or raise the limit with `rivermark limits set`";
     let of_databases = list(&databases).map(|what| {
         let advice = format!("at its limit, a database refuses writes. See `rivermark usage`, and trim or delete its keys, {raise}");
-        Finding::new(DATABASE_LIMIT, what, advice)
+        Finding::new(Kind::DatabaseLimit, what, advice)
     });
     let of_users = list(&users).map(|what| {
         let advice = format!(
             "at its limit, a user is refused or slowed. Find its programs with `rivermark clients`, {raise}"
         );
-        Finding::new(USER_LIMIT, format!("at node {node}, {what}"), advice)
+        Finding::new(Kind::UserLimit, format!("at node {node}, {what}"), advice)
     });
     of_databases.into_iter().chain(of_users).collect()
 }

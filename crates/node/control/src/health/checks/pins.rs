@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use rivermark_inspect::status::Finding;
+use rivermark_inspect::status::{Finding, Kind};
 use rivermark_output::human;
 use rivermark_raft::Holder;
 use rivermark_types::NodeId;
 
-pub(crate) const PINNED_DISK: &str = "pinned-disk";
-pub(crate) const PINNED_MEMORY: &str = "pinned-memory";
 const MIB: u64 = 1 << 20;
 
 /// `pinned` has the bytes of each holder.
@@ -17,7 +15,7 @@ pub(crate) fn of_disk(node: NodeId, used: u64, pinned: &BTreeMap<Holder, u64>) -
     is_much(*bytes, used).then(|| {
         let what =
             format!("{holder} keeps {} of deleted entries on the disk of node {node}", human::bytes(*bytes));
-        Finding::new(PINNED_DISK, what, advice(*holder, "space"))
+        Finding::new(Kind::PinnedDisk, what, advice(*holder, "space"))
     })
 }
 
@@ -38,7 +36,7 @@ pub(crate) fn of_memory(
         human::bytes(pinned),
         names.join(" and ")
     );
-    Some(Finding::new(PINNED_MEMORY, what, advice(*holders.last()?, "memory")))
+    Some(Finding::new(Kind::PinnedMemory, what, advice(*holders.last()?, "memory")))
 }
 
 fn is_much(pinned: u64, used: u64) -> bool {

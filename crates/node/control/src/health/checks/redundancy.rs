@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use rivermark_inspect::status::{ClusterStatus, Finding, Membership, ReplicaReport, ShardStatus};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind, Membership, ReplicaReport, ShardStatus};
 use rivermark_wire::peer::NodeStatus;
 
 /// A shard with fewer replicas needs all of them anyway.
@@ -23,7 +23,7 @@ pub(super) fn check_shard(shard: &ShardStatus) -> Option<Finding> {
         let what = format!("shard {id} has a membership change in progress");
         let advice =
             "this takes only a moment if its nodes are reachable; do not stop another node until then";
-        return Some(Finding::new("membership-changing", what, advice));
+        return Some(Finding::new(Kind::MembershipChanging, what, advice));
     }
     let follows = |replica: &ReplicaReport| {
         replica.role == "follower"
@@ -34,7 +34,7 @@ pub(super) fn check_shard(shard: &ShardStatus) -> Option<Finding> {
         shard.replicas.iter().find(|replica| Some(replica.node) != shard.leader && !follows(replica))?.node;
     let what = format!("shard {id} on node {node} is not following the shard's leader");
     let advice = "this is normal for a moment after an election or a restart; otherwise check that node's log and network";
-    Some(Finding::new("replica-not-following", what, advice).on(node))
+    Some(Finding::new(Kind::ReplicaNotFollowing, what, advice).on(node))
 }
 
 /// Whether every replica knows a committed membership whose voters are exactly the replicas that run on the shard's nodes.
@@ -63,7 +63,7 @@ pub(super) fn check_links(status: &ClusterStatus) -> Vec<Finding> {
         let what = format!("node {id} is not connected to node {other}");
         let advice =
             "this is normal for a moment after a restart; otherwise check the network between the two";
-        Some(Finding::new("disconnected", what, advice).on(id))
+        Some(Finding::new(Kind::Disconnected, what, advice).on(id))
     };
     status.nodes.iter().filter_map(check_node).collect()
 }

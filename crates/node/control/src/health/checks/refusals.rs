@@ -7,7 +7,7 @@ use std::time::Duration;
 use rivermark_cluster::Topology;
 use rivermark_cluster::settings::Redirects;
 use rivermark_inspect::Text;
-use rivermark_inspect::status::{ClusterStatus, Finding, RefusalCount};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind, RefusalCount};
 use rivermark_output::human;
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_server::telemetry::refusals::{Cause, Episode, Refusals, Severity, Subject};
@@ -18,17 +18,19 @@ const LOG_TARGET: &str = "rivermark_server::health::checks::clients";
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How many users a finding names.
 const USERS_MAX: usize = 3;
-/// The kind of the hint that clients get CROSSSLOT.
-pub const CROSSSLOT_HINT: &str = "crossslot";
 /// The kinds of the other hints begin with this. Each node has its own.
 pub(super) const HINT_PREFIX: &str = "refused-";
 
-fn kind(cause: Cause) -> String {
+pub fn kind(cause: Cause) -> String {
     match cause.severity() {
-        _ if cause == Cause::CrossSlot => CROSSSLOT_HINT.to_owned(),
+        _ if cause == Cause::CrossSlot => Kind::Crossslot.name().to_owned(),
         Severity::Finding => format!("unserved-{}", cause.name()),
         Severity::Hint => format!("{HINT_PREFIX}{}", cause.name()),
     }
+}
+
+fn finding(cause: Cause, what: String, advice: impl Into<String>) -> Finding {
+    Finding { kind: kind(cause), what, advice: advice.into(), ..Finding::default() }
 }
 
 pub(crate) fn counts(refusals: &Refusals) -> Vec<RefusalCount> {
@@ -75,13 +77,13 @@ fn describe(node: NodeId, episode: &Episode) -> Finding {
     let mut what = format!("clients of node {node} {}", cause.effect());
     if let Subject::Shard(shard) = subject {
         let _ = write!(what, " from shard {shard} for {seconds} s");
-        return Finding::new(&kind(*cause), what, cause.advice()).of(shard.get());
+        return finding(*cause, what, cause.advice()).of(shard.get());
     }
     let _ = write!(what, " ({} in {seconds} s{})", human::count(episode.count()), users(episode));
     if !detail.is_empty() {
         let _ = write!(what, ": {detail}");
     }
-    Finding::new(&kind(*cause), what, cause.advice())
+    finding(*cause, what, cause.advice())
 }
 
 /// Names the users that were hit most often, unless that is only `default`.
@@ -105,11 +107,7 @@ fn missing_commands(episodes: &[Episode]) -> Option<Finding> {
     let cause = Cause::MissingCommand;
     let advice = format!("{}. CONFIG RESETSTAT on this node clears the counts", cause.advice());
     (!counts.is_empty()).then(|| {
-        Finding::new(
-            &kind(cause),
-            format!("clients {}: {}", cause.effect(), human::command_counts(counts)),
-            advice,
-        )
+        finding(cause, format!("clients {}: {}", cause.effect(), human::command_counts(counts)), advice)
     })
 }
 
@@ -125,7 +123,7 @@ fn crossslot(episode: &Episode, topology: &Topology, ending: &str) -> Option<Fin
     };
     let count = human::count(episode.count());
     let what = format!("clients get CROSSSLOT ({count} so far), most recently for {}", episode.detail);
-    Some(Finding::new(CROSSSLOT_HINT, what, format!("{remedy}. A library may hide the error. {ending}")))
+    Some(Finding::new(Kind::Crossslot, what, format!("{remedy}. A library may hide the error. {ending}")))
 }
 
 /// Whether a finding only repeats a symptom whose cause another one names.

@@ -1,6 +1,6 @@
 //! Checks one replica for failures and lag.
 
-use rivermark_inspect::status::{Finding, ReplicaReport};
+use rivermark_inspect::status::{Finding, Kind, ReplicaReport};
 use rivermark_output::human;
 
 use crate::health::LAG_READY_MAX;
@@ -13,22 +13,22 @@ pub(super) fn check(shard: u32, replica: &ReplicaReport) -> Option<Finding> {
     if !replica.failure.is_empty() && replica.failure_kind != HISTORY_DAMAGED {
         // Earlier releases send no advice.
         let advice = if replica.advice.is_empty() { "check that node's log" } else { &replica.advice };
-        return Some(Finding::new("replica-failing", format!("{place}: {}", replica.failure), advice));
+        return Some(Finding::new(Kind::ReplicaFailing, format!("{place}: {}", replica.failure), advice));
     }
     let left = || describe_lag(replica);
     match replica.role.as_str() {
         "stopped" | "missing" => {
             let what = format!("{place} is {}", replica.role);
-            Some(Finding::new("replica-missing", what, "check that node's log"))
+            Some(Finding::new(Kind::ReplicaMissing, what, "check that node's log"))
         }
         "learner" => {
             let what = format!("{place} is still a learner, {}", left());
-            Some(Finding::new("replica-filling", what, "it becomes a voter once it has caught up"))
+            Some(Finding::new(Kind::ReplicaFilling, what, "it becomes a voter once it has caught up"))
         }
         // Without a leader, no replica counts as behind.
         _ if replica.lag.is_some_and(|lag| replica.lags || lag > LAG_READY_MAX) => {
             let advice = "its disk or network is too slow, or it has just started";
-            Some(Finding::new("replica-behind", format!("{place} is behind, {}", left()), advice))
+            Some(Finding::new(Kind::ReplicaBehind, format!("{place} is behind, {}", left()), advice))
         }
         _ => None,
     }

@@ -1,16 +1,14 @@
 //! Checks for progress. One rule covers all causes: a replica that has work and applies none is a finding.
 
-use rivermark_inspect::status::{Finding, ReplicaReport, ShardStatus};
+use rivermark_inspect::status::{Finding, Kind, ReplicaReport, ShardStatus};
 use rivermark_wire::peer::NodeStatus;
-
-pub(super) const SHARD_STALLED: &str = "shard-stalled";
 
 const CHECK_DISK: &str = "check that node's disk and its log";
 
 pub(super) fn check_disk(node: &NodeStatus) -> Option<Finding> {
     let what = format!("the disk of node {} hangs: {} does not return", node.id, node.disk_stall.as_ref()?);
     let advice = "check the disk, or replace it; until then, leadership moves to other nodes where possible";
-    Some(Finding::new("disk-stalled", what, advice))
+    Some(Finding::new(Kind::DiskStalled, what, advice))
 }
 
 /// The finding is about the node that is the cause, which for a leader without a quorum is a follower.
@@ -22,12 +20,12 @@ pub(super) fn check_replica(shard: &ShardStatus, replica: &ReplicaReport) -> Opt
     if shard.leader == Some(node) {
         let what = format!("shard {id} takes no writes, because its leader, node {node}, {detail}");
         let advice = "check that node's disk, its network and its log. No other replica can take over, so check those too";
-        return Some(Finding::new(SHARD_STALLED, what, advice).on(stall.awaited.unwrap_or(node)));
+        return Some(Finding::new(Kind::ShardStalled, what, advice).on(stall.awaited.unwrap_or(node)));
     }
     // A leader that has lost its quorum or was replaced is covered by other findings.
     let what = stall.awaited.is_none().then(|| format!("shard {id} on node {node} {detail}"))?;
     let advice = format!("{CHECK_DISK}. The replica does not lead until it has recovered");
-    Some(Finding::new("replica-stalled", what, advice).on(node))
+    Some(Finding::new(Kind::ReplicaStalled, what, advice).on(node))
 }
 
 #[cfg(test)]

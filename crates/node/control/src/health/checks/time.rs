@@ -1,6 +1,6 @@
 //! Checks the nodes' clocks, and the time that wrong clocks have left in shards.
 
-use rivermark_inspect::status::{ClusterStatus, Finding, ShardStatus};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind, ShardStatus};
 use rivermark_output::human;
 use rivermark_raft::{CLOCK_DIFFERENCE_MAX_MS, TIME_AHEAD_MAX_MS};
 use rivermark_wire::peer::NodeStatus;
@@ -20,7 +20,7 @@ pub(super) fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<F
         )
     };
     Some(Finding::new(
-        "clock",
+        Kind::Clock,
         format!("the clock of node {} is {seconds:.1} s {way} {others}", node.id),
         advice,
     ))
@@ -37,5 +37,5 @@ pub(super) fn check_shard(shard: &ShardStatus) -> Option<Finding> {
     );
     let advice =
         "if the clocks are behind, correct them. If they are right, run `rivermark cluster reset-time`";
-    Some(Finding::new("time-ahead", what, advice).of(shard.id))
+    Some(Finding::new(Kind::TimeAhead, what, advice).of(shard.id))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivermark_inspect::status::{ClusterStatus, Finding};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind};
 use rivermark_wire::peer::NodeStatus;
 
 /// A shard with fewer replicas needs all of them anyway.
@@ -35,7 +35,7 @@ pub(super) fn check(status: &ClusterStatus) -> Option<Finding> {
     };
     let what = stopped.iter().map(describe).collect::<Vec<_>>().join(", and ");
     let advice = "add nodes in another zone: it takes three zones to survive the loss of one. Replicas then move by themselves";
-    (!what.is_empty()).then(|| Finding::new("zone-has-majority", what, advice))
+    (!what.is_empty()).then(|| Finding::new(Kind::ZoneHasMajority, what, advice))
 }
 
 pub(crate) fn hint(nodes: &[NodeStatus]) -> Option<Finding> {
@@ -44,11 +44,11 @@ pub(crate) fn hint(nodes: &[NodeStatus]) -> Option<Finding> {
     match (unzoned, names.len()) {
         (Some(NodeStatus { id, .. }), 2..) => {
             let what = format!("node {id} has no zone, so replicas are not spread over the zones");
-            Some(Finding::new("zone-missing", what, "set `zone` on every node").on(*id))
+            Some(Finding::new(Kind::ZoneMissing, what, "set `zone` on every node").on(*id))
         }
         (None, 1) if nodes.len() > 1 => {
             let what = format!("all nodes are in zone {}", names.first()?);
-            Some(Finding::new("single-zone", what, "run nodes in three zones to survive the loss of one"))
+            Some(Finding::new(Kind::SingleZone, what, "run nodes in three zones to survive the loss of one"))
         }
         _ => None,
     }

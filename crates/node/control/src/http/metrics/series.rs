@@ -1,4 +1,4 @@
-//! Lists every series with its kind and its meaning. `docs/reference/metrics.md` explains them, and a test compares the two lists.
+//! Lists every series with its kind and its meaning. `docs/reference/metrics.md` is generated from it.
 
 pub struct Series {
     /// The name includes the unit. Names of series that only rise end with `_total`.

@@ -1,15 +1,7 @@
 //! The causes for which a client is refused or kept waiting. A new limit needs a row here, and no check of its own.
 
+pub use rivermark_inspect::status::Severity;
 use rivermark_protocol::ReplyError;
-
-/// What a cause means for the cluster's health.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Severity {
-    /// It hits well-behaved clients, so the cluster is degraded while it lasts.
-    Finding,
-    /// It is the client's own mistake, or the client's own limit.
-    Hint,
-}
 
 macro_rules! causes {
     ($($variant:ident($name:literal, $severity:ident, $effect:literal, $advice:literal),)*) => {

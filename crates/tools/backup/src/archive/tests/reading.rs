@@ -104,7 +104,10 @@ fn a_flush_counts_only_for_its_databases_and_even_before_a_point_has_it() {
 fn the_list_has_runs_gaps_flushes_and_missing_files() {
     let mut entries = entries("..F..x.");
     entries[4].as_mut().unwrap().time = UnixMillis::new(70_001);
-    let lines = describe(&entries).join("\n").replace("1970-01-01T00:", "").replace(", 0 B", "");
+    let lines = Vec::from_iter(describe(&entries).iter().map(ToString::to_string))
+        .join("\n")
+        .replace("1970-01-01T00:", "")
+        .replace(", 0 B", "");
     let expected = "2 points from 00:10.000Z to 00:20.000Z
 flush or recovery of all databases between 00:20.000Z and 00:30.000Z
 2 points from 00:30.000Z to 00:40.000Z
