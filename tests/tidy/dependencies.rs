@@ -114,7 +114,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("types", &["bytes", "chrono", "crc", "memchr", "thiserror"]),
     ("rdb", &["crc", "itoa", "thiserror"]),
     ("commands", &["bytes", "serde", "serde_json", "thiserror"]),
-    ("stream", &["bytes", "either", "inline-array", "rustc_apfloat", "thiserror"]),
+    ("stream", &["bytes", "either", "inline-array", "murmur2", "rustc_apfloat", "thiserror", "xxhash-rust"]),
     ("cluster", &["bytes", "crc", "thiserror"]),
     ("router", &["thiserror"]),
     ("protocol", &["bytes", "itoa", "sha1", "thiserror"]),

@@ -44,13 +44,13 @@ impl Hash {
         };
         let one_if = |holds| Reply::Integer(if holds { 1 } else { -1 });
         match (name, options) {
-            ("HPEXPIRE", ["0"]) => {
+            ("HPEXPIRE" | "HPEXPIREAT", ["0"]) => {
                 self.fields.remove(field);
                 Reply::count(2)
             }
-            ("HEXPIRE", [_, "NX"]) => Reply::count(self.expiring.insert(field.to_owned())),
+            ("HEXPIRE" | "HEXPIREAT", [_, "NX"]) => Reply::count(self.expiring.insert(field.to_owned())),
             ("HPERSIST", []) => one_if(self.expiring.remove(field)),
-            ("HTTL", []) => one_if(self.expiring.contains(field)),
+            ("HTTL" | "HPTTL" | "HEXPIRETIME" | "HPEXPIRETIME", []) => one_if(self.expiring.contains(field)),
             ("HGETEX", ["EX", _]) => {
                 self.expiring.insert(field.to_owned());
                 Reply::Text(text)

@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::collections::{Value, positions};
 use super::reply::{Answer, ERR, Reply, WRONG_TYPE, integer};
 
@@ -178,6 +180,16 @@ impl Model {
             ["GETBIT", key, "7"] => Reply::count(self.string(key)?.map_or(0, |text| text.as_bytes()[0] & 1)),
             ["BITCOUNT", key] => {
                 Reply::count(self.string(key)?.unwrap_or_default().bytes().map(u8::count_ones).sum::<u32>())
+            }
+            ["BITPOS", key, "1"] => {
+                let bytes = self.string(key)?.unwrap_or_default().as_bytes();
+                match bytes.iter().position(|byte| *byte != 0) {
+                    Some(index) => Reply::count(index * 8 + bytes[index].leading_zeros() as usize),
+                    None => Reply::Integer(-1),
+                }
+            }
+            ["DIGEST", key] => {
+                Reply::text(self.string(key)?.map(|text| format!("{:016x}", xxh3_64(text.as_bytes()))))
             }
             ["BITFIELD_RO", key, "GET", "u1", offset] => {
                 Reply::Array(vec![self.try_apply(&["GETBIT", key, offset])?])

@@ -131,7 +131,9 @@ fn normalized(name: &str, wire: &Wire) -> Reply {
     };
     match (name, reply(wire), wire.items()) {
         ("TTL", Reply::Integer(seconds), _) => Reply::Integer(seconds.min(1)),
-        ("HTTL", _, fields) => Reply::Array(fields.iter().map(|field| normalized("TTL", field)).collect()),
+        ("HTTL" | "HPTTL" | "HEXPIRETIME" | "HPEXPIRETIME", _, fields) => {
+            Reply::Array(fields.iter().map(|field| normalized("TTL", field)).collect())
+        }
         ("GET", ..) if matches!(wire, Wire::Bulk(bytes) if bytes.starts_with(HYPERLOGLOG.as_bytes())) => {
             Reply::Text(HYPERLOGLOG.to_owned())
         }

@@ -13,6 +13,8 @@ pub const WORD: &str = "$word";
 pub const NUMBER: &str = "$number";
 /// A time that no run reaches, whether in seconds or milliseconds.
 const LONG: &str = "100000000";
+/// A Unix time in seconds that no run reaches.
+const LATE: &str = "9000000000";
 
 pub const XADD: Template = &["XADD", KEY, "1-*", "field", "value"];
 
@@ -95,12 +97,14 @@ pub const NEWER_COMMANDS: [(&str, &[Template]); 5] = [
 pub const NEWEST_COMMANDS: [(&str, &[Template]); 3] = [
     ("string", &[
         &["MSETEX", "2", KEY, WORD, OTHER, WORD, "NX", "PX", LONG], &["MSETEX", "2", OTHER, WORD, OTHER, WORD, "NX", "PX", LONG],
-        &["INCREX", KEY, "BYINT", NUMBER, "EX", LONG], &["BITOP", "OR", OTHER, KEY],
+        &["INCREX", KEY, "BYINT", NUMBER, "EX", LONG], &["BITOP", "OR", OTHER, KEY], &["BITPOS", KEY, "1"], &["DIGEST", KEY],
     ]),
     ("hash", &[
         &["HSETEX", KEY, "PX", LONG, "FIELDS", "1", WORD, WORD], &["HEXPIRE", KEY, LONG, "NX", "FIELDS", "1", WORD],
         &["HPEXPIRE", KEY, "0", "FIELDS", "1", WORD], &["HPERSIST", KEY, "FIELDS", "1", WORD], &["HTTL", KEY, "FIELDS", "1", WORD],
         &["HGETEX", KEY, "EX", LONG, "FIELDS", "1", WORD], &["HGETDEL", KEY, "FIELDS", "1", WORD],
+        &["HEXPIREAT", KEY, LATE, "NX", "FIELDS", "1", WORD], &["HPEXPIREAT", KEY, "0", "FIELDS", "1", WORD],
+        &["HPTTL", KEY, "FIELDS", "1", WORD], &["HEXPIRETIME", KEY, "FIELDS", "1", WORD], &["HPEXPIRETIME", KEY, "FIELDS", "1", WORD],
     ]),
     ("set", &[&["SUNIONCARD", "2", KEY, OTHER], &["SDIFFCARD", "2", KEY, OTHER]]),
 ];
