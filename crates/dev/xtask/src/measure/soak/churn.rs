@@ -11,12 +11,15 @@ use anyhow::{Result, ensure};
 
 use crate::measure::process::Process;
 use crate::measure::resp::{Connection, command};
-use crate::measure::servers::{Server, start_cluster_at};
+use crate::measure::servers::{Server, wait_until};
 
 /// Apart from the benchmark's ports, so that both can run.
 const PORT: u16 = 1_579;
 const HTTP_PORT: u16 = PORT + 2000;
+const RPC_PORT: u16 = PORT + 10_000;
 const NODES: u16 = 3;
+/// What these settings bound must be full long before the run ends.
+const SETTINGS: &str = "snapshot-log-mib = 2\nhistory-memory = '16mb'\nio-threads = 1\n";
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SAMPLES_PER_LINE: usize = 36;
@@ -29,17 +32,14 @@ const GROWTH_PERCENT_MAX: u64 = 5;
 const FAILED_PERCENT_MAX: u64 = 1;
 
 pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> {
-    let mut dev = Command::new(binary);
-    // What is bounded by these settings must be full long before the run ends.
-    dev.arg("dev").env("RIVERMARK_SNAPSHOT_LOG_MIB", "2").env("RIVERMARK_HISTORY_MEMORY", "16mb");
-    let cluster = start_cluster_at(PORT, dev, data, NODES, 3)?;
+    let nodes = start_nodes(binary, data)?;
     let mut follow = Command::new(binary);
     follow
         .args(["backup", "--address", &format!("127.0.0.1:{HTTP_PORT}"), "--follow"])
         .arg(data.join("archive"));
     let archiver = Server::spawn(&mut follow)?;
     let processes: Vec<Process> =
-        cluster.node_pids.iter().copied().chain([archiver.pid()]).map(Process).collect();
+        nodes.iter().chain([&archiver]).map(|server| Process(server.pid())).collect();
     for tag in 0..TAGS {
         Connection::open(PORT)?.call(&format!("XGROUP CREATE {{{tag}}}events lasting $ MKSTREAM"))?;
     }
@@ -82,6 +82,41 @@ pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> 
     ensure!(growing.is_empty(), "the memory of {} has not levelled off", growing.join(", "));
     println!("memory has levelled off, in {rounds} rounds of which {failed} have failed");
     Ok(())
+}
+
+/// `rivermark dev` cannot pass [`SETTINGS`] to its nodes.
+fn start_nodes(binary: &Path, data: &Path) -> Result<Vec<Server>> {
+    std::fs::create_dir_all(data)?;
+    let addresses = |node: u16| {
+        format!(
+            "rpc-address = '127.0.0.1:{}'\nhttp-address = '127.0.0.1:{}'\n",
+            RPC_PORT + node,
+            HTTP_PORT + node
+        )
+    };
+    let initial_node = |node: u16| {
+        format!(
+            "[[initial-nodes]]\nid = {}\nresp-address = '127.0.0.1:{}'\n{}",
+            node + 1,
+            PORT + node,
+            addresses(node)
+        )
+    };
+    let initial_nodes: String = (0..NODES).map(initial_node).collect();
+    let mut servers = Vec::new();
+    for node in 0..NODES {
+        let directory = data.join(format!("node-{}", node + 1));
+        let config = directory.with_extension("toml");
+        let own = format!("node-id = {}\nport = {}\n{}", node + 1, PORT + node, addresses(node));
+        std::fs::write(&config, own + SETTINGS + &initial_nodes)?;
+        let mut server = Command::new(binary);
+        servers.push(Server::spawn(
+            server.args(["server", "--config"]).arg(config).arg("--data-dir").arg(directory),
+        )?);
+    }
+    let serves = |node| Connection::open(PORT + node).and_then(|mut client| client.call("DBSIZE")).is_ok();
+    wait_until("timed out waiting for the nodes to serve", || (0..NODES).all(serves))?;
+    Ok(servers)
 }
 
 /// Three new connections use new names for everything, and leave without cleaning up what the server must clean up.
