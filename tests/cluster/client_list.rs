@@ -21,6 +21,13 @@ fn worker(port: u16) -> (Connection, i64) {
     (connection, id)
 }
 
+fn start_router(cluster: &mut Cluster, id: i64) -> u16 {
+    let port = cluster.start_router_with(|config| drop(config.insert("node-id".to_owned(), id.into())));
+    let mut connection = Connection::open(port).expect("it listens");
+    cluster.wait_until("the router serves", |_| !run(&mut connection, "DBSIZE").is_error());
+    port
+}
+
 #[test]
 fn by_default_a_node_lists_only_its_own_clients() {
     let cluster = Cluster::start(3, 1);
@@ -31,8 +38,8 @@ fn by_default_a_node_lists_only_its_own_clients() {
 #[test]
 fn clients_of_all_nodes_and_routers_are_listed_unblocked_and_closed() {
     let mut cluster = Cluster::start_with(3, 1, r#"client-list-scope = "cluster""#);
-    let ports =
-        [cluster.port(0), cluster.port(1), cluster.port(2), cluster.start_router(), cluster.start_router()];
+    let routers = [100, 101].map(|id| start_router(&mut cluster, id));
+    let ports = [cluster.port(0), cluster.port(1), cluster.port(2), routers[0], routers[1]];
     let mut workers = ports.map(worker);
     assert_eq!(workers.iter().map(|(_, id)| id).collect::<BTreeSet<_>>().len(), 5);
     for port in ports {

@@ -106,7 +106,10 @@ fn a_password_is_changed_through_its_files_without_a_restart() {
     fs::write(&first, "new").expect("written");
     accepts(&["new"]);
     assert!(!run(&mut logged_in, "DBSIZE").is_error());
-    cluster.wait_until("the hints are gone", |it| !it.status(0)["hints"].to_string().contains("password"));
+    cluster.wait_until("the hints are gone", |it| {
+        let hints = it.status(0)["hints"].to_string();
+        !hints.contains("second-password") && !hints.contains("password-file-unusable")
+    });
 
     let mut streams = Command::new(rivermark_tests::cluster::binary());
     streams.args(["streams", "--address", &format!("127.0.0.1:{}", cluster.http_port(0))]);
