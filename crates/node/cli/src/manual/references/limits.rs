@@ -19,7 +19,7 @@ fn size(bytes: usize) -> String {
 #[rustfmt::skip]
 pub(super) fn requests() -> String {
     table(["what", "limit"], [
-        ["a request".into(), size(COMMAND_BYTES_MAX)],
+        ["a request about keys".into(), size(COMMAND_BYTES_MAX)],
         ["a reply, or all that a transaction reads from one shard".into(), size(RANGE_BYTES_MAX)],
         ["a string together with its key".into(), size(STRING_BYTES_MAX)],
         ["the `MATCH` pattern of HSCAN, SSCAN or ZSCAN".into(), size(CHANNEL_BYTES_MAX)],
