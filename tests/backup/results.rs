@@ -90,12 +90,19 @@ fn imports_and_promotions_report_their_verdicts() {
         result_of(command.args(["--to", &format!("127.0.0.1:{}", target.port(0))]).args(options), code)
     };
     fill(&source);
+    let planned = copy(&["--dry-run"], 0);
+    assert_eq!((&planned["verdict"], &planned["totals"]["entries"]), (&json!(null), &json!(2)));
     let copied = copy(&[], 0);
     assert_eq!((&copied["verdict"], &copied["totals"]["entries"]), (&json!("equal"), &json!(2)));
     assert_eq!(copied["may_have_different_jobs"], true, "the list was left behind");
     send(&source, "XADD orders 3 f v");
     let checked = copy(&["--check"], 1);
     assert_eq!((&checked["verdict"], &checked["different"]), (&json!("different"), &json!(1)));
+    assert_eq!(copy(&["--values"], 0)["may_have_different_jobs"], false);
+    send(&source, "RPUSH later job");
+    assert_eq!(copy(&["--values", "--check"], 1)["may_have_different_jobs"], true);
+    let refused = copy(&["--standby"], 1);
+    assert!(refused["error"].is_string() && refused["verdict"].is_null(), "{refused}");
 
     assert!(result_of(&mut operator.command(&standby, "promote"), 2)["error"].is_string());
     let mut follower = import(&Client::open(source.port(0)), &Client::open(standby.port(0)), "--standby");

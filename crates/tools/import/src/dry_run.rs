@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use rivermark_output::human;
+use rivermark_output::result::{self, json};
 use rivermark_types::EntryId;
 
 use crate::arguments::Depth;
@@ -57,6 +58,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         report.values.queues_only_at_target.clear();
         let mut keys = std::mem::take(&mut report.values.only_at_target);
         keys.retain(|key| !inventory.streams.contains(key));
+        result::record(json!({ "would_prune": keys.len() }));
         print_list("Would save and delete at the target:", keys.iter().map(Key::to_string));
     }
     queues::report_defaults(job, &mut report).await?;

@@ -50,11 +50,13 @@ use crate::report::Verdict;
 /// and 2 if the import did not finish.
 pub fn run(arguments: &ImportArguments) -> ExitCode {
     let verdict = perform(arguments).unwrap_or_else(|error| {
-        progress::erase();
-        result::fail(&format!("{error:#}"));
+        progress::fail(&format!("{error:#}"));
         Verdict::Unfinished
     });
-    result::record(json!({ "verdict": verdict.name() }));
+    // These compare nothing, and their verdict is only an exit code.
+    if !arguments.dry_run && !arguments.standby {
+        result::record(json!({ "verdict": verdict.name() }));
+    }
     ExitCode::from(verdict as u8)
 }
 

@@ -17,6 +17,12 @@ pub(crate) fn note(line: &str) {
     say_err!("{line}");
 }
 
+/// Prints the error that ends the command.
+pub(crate) fn fail(message: &str) {
+    erase();
+    rivermark_output::result::fail(message);
+}
+
 pub(crate) fn erase() {
     if stderr().is_terminal() {
         write_stderr(format_args!("{ERASE_LINE}"));

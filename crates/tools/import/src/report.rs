@@ -293,7 +293,7 @@ impl Report {
             "left_alone": self.left_alone.len() + self.values.left_alone.len(),
             "pruned": self.values.pruned,
             "left_behind": left_behind,
-            "may_have_different_jobs": self.may_have_different_jobs(),
+            "may_have_different_jobs": self.may_have_different_jobs() || self.values.unequal() > 0,
         }));
     }
 

@@ -177,7 +177,7 @@ pub struct QueuesArguments {
 
 #[derive(Debug, Args)]
 pub struct GroupsArguments {
-    /// Only the groups of this stream, with their consumers. Or a pattern, like --match
+    /// Only the groups of this stream, with their consumers. If no stream has this name, it is a pattern, like --match
     #[arg(value_name = "STREAM|PATTERN", value_parser = text())]
     pub stream: Option<Text>,
     /// Column to sort by

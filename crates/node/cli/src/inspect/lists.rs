@@ -60,8 +60,8 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
 
 pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyhow::Result<Verdict> {
     let GroupsArguments { stream, sort, fail_if, fail_if_empty, selection, .. } = arguments;
-    let request =
-        as_name_or_pattern(client, ListRequest { stream: stream.clone(), ..selection.request(*sort) }).await;
+    let by_name = ListRequest { stream: stream.clone(), ..selection.request(*sort) };
+    let request = as_name_or_pattern(client, by_name, !fail_if.is_empty() || *fail_if_empty).await;
     let check = Check { groups: request.clone(), streams: None };
     repeat(selection.watch, async || {
         let listing = client.ask(&request.path()).await?;
@@ -86,20 +86,31 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
 }
 
 /// A stream of that very name wins, because names may have any character. A pattern that matches nothing stays a stream that is missing.
-async fn as_name_or_pattern(client: &Client, by_name: ListRequest<GroupColumn>) -> ListRequest<GroupColumn> {
+async fn as_name_or_pattern(
+    client: &Client,
+    by_name: ListRequest<GroupColumn>,
+    is_check: bool,
+) -> ListRequest<GroupColumn> {
+    // A check of the stream `q[1]` must fail once that is gone, even if there is a stream `q1`.
+    let wildcards: &[u8] = if is_check { b"*" } else { b"*?[" };
     let has_wildcard =
-        by_name.stream.as_ref().is_some_and(|name| name.0.iter().any(|byte| b"*?[".contains(byte)));
-    if !has_wildcard
-        || by_name.pattern.is_some()
-        || !matches!(client.get(&by_name.path()).await, Err(Failure::Missing(_)))
-    {
+        by_name.stream.as_ref().is_some_and(|name| name.0.iter().any(|byte| wildcards.contains(byte)));
+    if !has_wildcard || by_name.pattern.is_some() {
         return by_name;
     }
     let by_pattern = ListRequest { pattern: by_name.stream.clone(), stream: None, ..by_name.clone() };
-    match client.ask::<Listing<GroupRow>>(&by_pattern.path()).await {
-        Ok(listing) if listing.matched == 0 && listing.gaps.is_empty() => by_name,
-        _ => by_pattern,
+    let matching = client.ask::<Listing<GroupRow>>(&by_pattern.path()).await;
+    if matches!(client.get(&by_name.path()).await, Err(Failure::Missing(_))) {
+        let matches_nothing = matching.is_ok_and(|listing| listing.matched == 0 && listing.gaps.is_empty());
+        return if matches_nothing { by_name } else { by_pattern };
     }
+    let is_of_other_stream = |row: &GroupRow| Some(&row.stream) != by_name.stream.as_ref();
+    if matching.is_ok_and(|listing| listing.rows.iter().any(is_of_other_stream)) {
+        say_err!(
+            "warning: a stream has exactly this name, so other streams that match are left out. Use --match for a pattern"
+        );
+    }
+    by_name
 }
 
 /// A typo or a deleted group must not look like a passed check.

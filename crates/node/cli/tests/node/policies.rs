@@ -102,6 +102,9 @@ fn groups_takes_a_pattern_unless_a_stream_has_that_name() {
     rivermark(&server, "groups 'ordres:*'").ends(1, "ordres:*");
     server.perform("XGROUP CREATE orders:* workers $ MKSTREAM");
     assert_eq!(streams("orders:*"), json!(["orders:*"]));
+    assert!(rivermark(&server, "groups 'orders:*'").err.contains("Use --match"));
+    assert_eq!(streams("mai[l]"), json!(["mail"]));
+    rivermark(&server, "groups 'mai[l]' --fail-if-empty").ends(1, "mai[l]");
 }
 
 #[test]

@@ -23,7 +23,7 @@ use crate::discover;
 use crate::fault::{Fault, Result, describe_loss};
 use crate::job::Job;
 use crate::model::Key;
-use crate::progress::note;
+use crate::progress::{fail, note};
 use crate::report::{Verdict, print};
 use crate::server::Server;
 use crate::source::Live;
@@ -59,7 +59,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     let start = match facts.decide(mode) {
         Ok(start) => start,
         Err(refusal) => {
-            note(&format!("rivermark: {}. Nothing was changed.", describe_refusal(refusal)));
+            fail(&format!("{}. Nothing was changed.", describe_refusal(refusal)));
             return Ok(Verdict::Different);
         }
     };
@@ -90,7 +90,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     standby.report_end(&error).await?;
     if error.is::<points::NoRoom>() {
         // A service manager must not restart the follower, which would fill the standby again each time.
-        note(&format!("rivermark: {error}."));
+        fail(&format!("{error}."));
         return Ok(Verdict::Different);
     }
     Err(error)
