@@ -172,6 +172,9 @@ def test_a_rollout_does_not_wait_for_cached_names(cluster: Cluster, release: Rel
         release.settle(3)
     print(f"\nseconds of a rollout, by the time to live: {seconds}")
     assert seconds[30] <= seconds[5] + 15
+    # A router that waited for the names would lose all nodes once its last relay restarts.
+    logs = run("kubectl", "logs", "--selector=app=worker", "--container=router", "--tail=-1")
+    assert "the peer's name is outdated" in logs
 
 
 def test_deleted_pods_return(release: Release, load: Load) -> None:

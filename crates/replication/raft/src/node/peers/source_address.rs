@@ -1,5 +1,5 @@
 //! Reaches a peer at the IP address from which it calls, while its name still leads elsewhere. A restarted pod has a new address,
-//! and name servers cache the old one.
+//! and name servers cache the old one. Nobody calls a router, so it takes the address from the peer's response to a relayed call.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -20,38 +20,59 @@ const NAME_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than names are usually cached. A name that is still wrong by then is a mistake, which must not stay hidden.
 const OVERRIDE_DURATION: Duration = Duration::from_secs(300);
 
-/// The `local_ip` of this node's requests.
+/// The `local_ip` of this node's requests and updates.
 pub(crate) fn own(peers: &Peers) -> String {
     let ip = rivermark_dial::local_ip().filter(|_| peers.relay().dialer().uses_name_service());
     ip.map(|ip| ip.to_string()).unwrap_or_default()
 }
 
-/// Starts to use the caller's IP address if that is needed. Drop the result when the call ends, because the address may then pass
-/// to another process.
-pub(crate) fn follow(
+/// Keeps a peer's IP address in use. Drop it when the peer is gone, because the address may then pass to another process.
+pub(crate) type Following = AbortOnDropHandle<()>;
+
+/// Starts to use the caller's IP address if that is needed.
+pub(crate) fn follow_caller(
     peers: &Arc<Peers>,
     request: &wire::WatchTopologyRequest,
     source: Option<SocketAddr>,
-) -> Option<AbortOnDropHandle<()>> {
-    let node = NodeId::new(request.from_node);
-    let name = peers.address(node).filter(|known| *known == request.rpc_address)?;
+) -> Option<Following> {
+    let ips = request.local_ip.parse().into_iter().chain(source.map(|source| source.ip().to_canonical()));
+    follow(peers, NodeId::new(request.from_node), request.process, &request.rpc_address, ips)
+}
+
+/// Starts to use the IP address of a peer that has responded through a relay. A quick rollout restarts that relay too before any
+/// name is current.
+pub(crate) fn follow_relayed(peers: &Arc<Peers>, update: &wire::TopologyUpdate) -> Option<Following> {
+    let node = NodeId::new(update.node);
+    let ip: IpAddr = update.local_ip.parse().ok()?;
+    if !peers.relay().relayed_peers().contains(&node) {
+        return None;
+    }
+    follow(peers, node, update.process, &update.rpc_address, std::iter::once(ip))
+}
+
+fn follow(
+    peers: &Arc<Peers>,
+    node: NodeId,
+    process: u64,
+    advertised: &str,
+    ips: impl Iterator<Item = IpAddr>,
+) -> Option<Following> {
+    let name = peers.address(node).filter(|known| known == advertised)?;
     if !peers.relay().dialer().uses_name_service() || name.parse::<SocketAddr>().is_ok() {
         return None;
     }
     let port: u16 = name.rsplit_once(':')?.1.parse().ok()?;
-    let stated: Option<IpAddr> = request.local_ip.parse().ok();
-    let ips = stated.into_iter().chain(source.map(|source| source.ip().to_canonical()));
     let mut candidates: Vec<SocketAddr> = ips.map(|ip| SocketAddr::new(ip, port)).collect();
     candidates.dedup();
-    let caller = Caller { peers: Arc::clone(peers), node, process: request.process, name };
+    let peer = Peer { peers: Arc::clone(peers), node, process, name };
     Some(AbortOnDropHandle::new(spawn(async move {
-        if let Some(_in_force) = caller.find(&candidates).await {
+        if let Some(_in_force) = peer.find(&candidates).await {
             sleep(OVERRIDE_DURATION).await;
         }
     })))
 }
 
-struct Caller {
+struct Peer {
     peers: Arc<Peers>,
     node: NodeId,
     process: u64,
@@ -59,7 +80,7 @@ struct Caller {
     name: String,
 }
 
-impl Caller {
+impl Peer {
     async fn find(&self, candidates: &[SocketAddr]) -> Option<Override> {
         let Self { peers, node, process, name } = self;
         if let Some(known) = Override::of(name).filter(|known| candidates.contains(&known.address())) {

@@ -29,7 +29,8 @@ pub(crate) async fn updates(
         wire::WatchTopologyRequest { from_node: 1.., process: 0, .. } => Form::ForEarlierReleases,
         _ => Form::Whole,
     };
-    let following = source_address::follow(&discovery.peers, &request, source);
+    let following = source_address::follow_caller(&discovery.peers, &request, source);
+    let mut local_ip = request.wants_changes.then(|| source_address::own(&discovery.peers));
     let (guard, mut duplicate_at) = discovery.accept(request).await;
     let own = discovery.own.clone();
     let view = Arc::clone(&discovery.view);
@@ -51,6 +52,7 @@ pub(crate) async fn updates(
             process: own.process,
             rpc_address: own.address.clone(),
             duplicate_at: duplicate_at.take().unwrap_or_default(),
+            local_ip: local_ip.take().unwrap_or_default(),
             ..update
         }
     })

@@ -25,6 +25,7 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::leadership::fast_failover::{FastFailover, is_connection_refused};
 use crate::node::leadership::leaders::KnownLeader;
 use crate::node::peers::node_info::NodeInfo;
+use crate::node::peers::source_address::{self, Following};
 use crate::transport::Peers;
 
 /// A peer that has just stopped responding is retried immediately and often, to find out whether its process exited or
@@ -83,8 +84,10 @@ impl PeerWatcher {
     async fn watch(self: Arc<Self>, peer: NodeId) {
         let mut retry = RETRY_MIN;
         let mut lost_at: Option<Instant> = None;
+        // It outlasts the relayed call, which ends as soon as the address allows a direct one.
+        let mut following = None;
         loop {
-            let ended = self.receive_updates(peer).await;
+            let ended = self.receive_updates(peer, &mut following).await;
             if let Err(status) = &ended {
                 tracing::debug!(%peer, %status, "cannot watch peer");
             }
@@ -93,9 +96,12 @@ impl PeerWatcher {
                 self.peers.disconnect_bulk(peer);
                 lost_at = Some(Instant::now());
                 retry = RETRY_MIN;
-            } else if lost_at.is_some() && ended.is_err_and(|status| is_connection_refused(&status)) {
-                lost_at = None;
-                self.fast_failover.on_peer_exit(peer, &self.view.peers.conditions());
+            } else {
+                following = None;
+                if lost_at.is_some() && ended.is_err_and(|status| is_connection_refused(&status)) {
+                    lost_at = None;
+                    self.fast_failover.on_peer_exit(peer, &self.view.peers.conditions());
+                }
             }
             if lost_at.is_some_and(|at| at.elapsed() < FAST_RETRY_PERIOD) {
                 tokio::time::sleep(FAST_RETRY_INTERVAL).await;
@@ -109,7 +115,12 @@ impl PeerWatcher {
         }
     }
 
-    async fn receive_updates(&self, peer: NodeId) -> Result<(), Status> {
+    /// `following` has the peer's process, to which the address belongs.
+    async fn receive_updates(
+        &self,
+        peer: NodeId,
+        following: &mut Option<(u64, Following)>,
+    ) -> Result<(), Status> {
         let Some(channel) = self.peers.control(peer) else { return Ok(()) };
         let mut client = RaftClient::new(channel.clone()).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let opened = client.watch_topology(self.discovery.request_to(peer)).await;
@@ -172,6 +183,10 @@ impl PeerWatcher {
             self.view.peers.record_process(peer, identity.process);
             if self.view.peers.set_up(peer, true) {
                 tracing::info!(%peer, "connected to peer");
+                if following.as_ref().is_none_or(|(process, _)| *process != update.process) {
+                    let started = source_address::follow_relayed(&self.peers, &update);
+                    *following = started.map(|started| (update.process, started));
+                }
             }
             // Terms mean nothing until it is known which cluster they are from.
             if self.view.has_cluster() {
