@@ -1024,7 +1024,9 @@ impl Connection {
     fn count_output(&mut self) {
         let bytes = self.output.len() - self.output.shared_len();
         if self.output.is_empty() {
-            self.share.resize(0);
+            if !self.spools.as_ref().is_some_and(|spools| spools.is_writing_replies()) {
+                self.share.resize(0);
+            }
             self.output_waits_since = None;
             if self.unsent_bytes() == 0 {
                 self.until_drained = None;

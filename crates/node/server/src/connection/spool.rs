@@ -35,6 +35,7 @@ pub(super) struct Spool {
     /// While a write runs, it has the last one.
     segments: VecDeque<Segment>,
     running: Option<BoxFuture<'static, io::Result<Completed>>>,
+    is_writing: bool,
     len: u64,
     disk_bytes: u64,
 }
@@ -57,10 +58,15 @@ impl Spool {
         self.running.is_some()
     }
 
+    pub(super) fn is_writing(&self) -> bool {
+        self.is_writing
+    }
+
     /// Begins to write bytes behind all others. The spool must not be busy.
     pub(super) fn append(&mut self, space: &Arc<SpoolSpace>, bytes: Bytes) {
         debug_assert!(!self.is_busy() && !bytes.is_empty());
         let length = bytes.len() as u64;
+        self.is_writing = true;
         self.len += length;
         self.disk_bytes += length;
         let share = space.take(length);
@@ -113,6 +119,7 @@ impl Spool {
         let Some(running) = &mut self.running else { return std::future::pending().await };
         let result = running.await;
         self.running = None;
+        self.is_writing = false;
         match result? {
             Completed::Write(segment) => {
                 self.segments.push_back(segment);

@@ -56,6 +56,11 @@ impl Spools {
         self.takes_requests
     }
 
+    /// Whether a write still holds replies that have left the output. With a slow disk, every slow client could have one.
+    pub(super) fn is_writing_replies(&self) -> bool {
+        self.replies.is_writing()
+    }
+
     /// Whether the next replies are still on the disk.
     pub(super) fn awaits_replies(&self) -> bool {
         self.next_replies.is_empty() && !self.replies.is_empty()
