@@ -88,6 +88,7 @@ fn reason_for_reply(redis: &Reply, ours: &Reply) -> Option<&'static str> {
     let Reply::Error(ours) = ours else { return None };
     match redis {
         Reply::Integer(0) if ours.starts_with("ERR Invalid stream ID") => Some(ARGUMENTS_FIRST),
+        Reply::Integer(0) if ours.starts_with("ERR Invalid condition") => Some(ARGUMENTS_FIRST),
         Reply::Array(_) if ours == "ERR invalid cursor" => Some("a cursor is a decimal number"),
         // HSCAN, SSCAN and LINDEX without their key.
         Reply::Array(page) if page.len() == 2 && page[1] == Reply::Array(Vec::new()) => {

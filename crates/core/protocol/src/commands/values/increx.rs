@@ -26,7 +26,7 @@ pub(crate) fn parse(arguments: Arguments<'_>) -> Parsing {
     })
 }
 
-/// No option may be repeated.
+/// No option may be repeated. As in Redis, the increment is checked at once, and the bounds after all options.
 fn options(it: &mut Arguments<'_>) -> Parsing<BoundedIncrement> {
     let mut parsed = BoundedIncrement {
         is_decimal: false,
@@ -42,10 +42,14 @@ fn options(it: &mut Arguments<'_>) -> Parsing<BoundedIncrement> {
         if !has_increment && it.option("BYINT", 1) {
             has_increment = true;
             parsed.by = it.bytes()?;
+            integer(&parsed.by, "Increment")?;
         } else if !has_increment && it.option("BYFLOAT", 1) {
             has_increment = true;
             parsed.is_decimal = true;
             parsed.by = it.bytes()?;
+            if decimal(&parsed.by, "Increment")?.is_infinite() {
+                return Err(ReplyError::InfiniteIncrement);
+            }
         } else if parsed.min.is_none() && it.option("LBOUND", 1) {
             parsed.min = Some(it.bytes()?);
         } else if parsed.max.is_none() && it.option("UBOUND", 1) {
@@ -67,33 +71,32 @@ fn options(it: &mut Arguments<'_>) -> Parsing<BoundedIncrement> {
     Ok(parsed)
 }
 
-fn check_integers(BoundedIncrement { by, min, max, .. }: &BoundedIncrement) -> Parsing<()> {
-    let number = |text: Option<&Bytes>, what: &'static str, default| {
-        text.map_or(Some(default), |text| parse_integer(text)).ok_or(ReplyError::NotAnIntegerIn(what.into()))
-    };
-    number(Some(by), "Increment", 0)?;
-    if number(min.as_ref(), "LBOUND", i64::MIN)? > number(max.as_ref(), "UBOUND", i64::MAX)? {
+fn check_integers(BoundedIncrement { min, max, .. }: &BoundedIncrement) -> Parsing<()> {
+    let min = min.as_ref().map_or(Ok(i64::MIN), |text| integer(text, "LBOUND"))?;
+    let max = max.as_ref().map_or(Ok(i64::MAX), |text| integer(text, "UBOUND"))?;
+    if min > max {
         return Err(ReplyError::BoundsCrossed);
     }
     Ok(())
 }
 
-fn check_decimals(BoundedIncrement { by, min, max, .. }: &BoundedIncrement) -> Parsing<()> {
-    let number = |text: Option<&Bytes>, what: &'static str, default| -> Parsing<f64> {
-        let Some(text) = text else { return Ok(default) };
-        let parsed =
-            str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok()).filter(|it| !it.is_nan());
-        let parsed = parsed.ok_or(ReplyError::NotAFloatIn(what.into()))?;
-        // The shard calculates with a wider range, so only the word for infinity is infinite.
-        Ok(if text.iter().any(u8::is_ascii_digit) { parsed.clamp(f64::MIN, f64::MAX) } else { parsed })
-    };
-    if number(Some(by), "Increment", 0.0)?.is_infinite() {
-        return Err(ReplyError::InfiniteIncrement);
-    }
-    let min = number(min.as_ref(), "LBOUND", f64::MIN)?;
-    let max = number(max.as_ref(), "UBOUND", f64::MAX)?;
+fn check_decimals(BoundedIncrement { min, max, .. }: &BoundedIncrement) -> Parsing<()> {
+    let min = min.as_ref().map_or(Ok(f64::MIN), |text| decimal(text, "LBOUND"))?;
+    let max = max.as_ref().map_or(Ok(f64::MAX), |text| decimal(text, "UBOUND"))?;
     if min > max || min == f64::INFINITY || max == f64::NEG_INFINITY {
         return Err(ReplyError::BoundsCrossed);
     }
     Ok(())
+}
+
+fn integer(text: &[u8], what: &'static str) -> Parsing<i64> {
+    parse_integer(text).ok_or(ReplyError::NotAnIntegerIn(what.into()))
+}
+
+fn decimal(text: &[u8], what: &'static str) -> Parsing<f64> {
+    let parsed =
+        str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok()).filter(|it| !it.is_nan());
+    let parsed = parsed.ok_or(ReplyError::NotAFloatIn(what.into()))?;
+    // The shard calculates with a wider range, so only the word for infinity is infinite.
+    Ok(if text.iter().any(u8::is_ascii_digit) { parsed.clamp(f64::MIN, f64::MAX) } else { parsed })
 }
