@@ -312,7 +312,7 @@ def test_each_fault_takes_effect_without_root_and_rivermark_keeps_its_promises(p
             assert not any(pathlib.Path(f"/proc/{process}").exists() for process in processes)
             stopped = chaos(port, "stop")
             assert (stopped.returncode, run.wait(TIMEOUT)) == (0, 0), stopped.stdout + stopped.stderr
-            assert len(re.findall(r"^ +[\d.]+ s  \w", stopped.stdout, re.M)) == 9
+            assert len(re.findall(r"^ +[\d.]+ s  \w", stopped.stdout, re.M)) == 11
 
 
 def test_an_entry_that_disappears_fails_rivermark(port: int, tmp_path: pathlib.Path) -> None:

@@ -37,8 +37,9 @@ fn at_each_step(cluster: &mut Cluster, rotation: usize, mut fault: impl FnMut(&m
     let steps = STEPS.iter().cycle().skip(rotation).take(STEPS.len());
     for (step, shards) in steps.zip([2, 1].into_iter().cycle()) {
         cluster.wait_until_healthy();
-        cluster
-            .wait_until("node 3 is the coordinator", |cluster| cluster.status(0)["shards"][0]["leader"] == 3);
+        // After repeated restarts it is passed over for 45 s, which is longer than one wait.
+        let is_coordinator = |cluster: &Cluster| cluster.status(0)["shards"][0]["leader"] == 3;
+        assert!((0..3).any(|_| cluster.poll_until(is_coordinator)), "node 3 is not the coordinator");
         let mut log = File::open(cluster.data().join("node-3.log")).expect("the node has a log");
         log.seek(SeekFrom::End(0)).expect("the log is a file");
         let mut command = start_reshard(cluster, shards);
