@@ -21,6 +21,8 @@ use crate::{header, json, msgpack, varargs};
 
 /// If compiled scripts and the variables of libraries take more than this, the interpreter starts afresh.
 const KEPT_BYTES_MAX: usize = 16 << 20;
+/// A program that puts its arguments into the source would otherwise fill that room, in each interpreter of each node.
+const COMPILED_SCRIPTS_MAX: usize = 1024;
 
 /// What a script may do outside the interpreter.
 pub trait Host {
@@ -231,6 +233,9 @@ impl Sandbox {
         let compiled = compile(&self.lua, &code, "=user_script", self.exports.raw_get("globals")?);
         let function =
             compiled.map_err(|error| in_context("Error compiling script (new function)", error))?;
+        if self.scripts.len() >= COMPILED_SCRIPTS_MAX {
+            self.scripts.clear();
+        }
         self.scripts.insert(script.hash.to_vec(), function.clone());
         Ok(function)
     }
@@ -443,5 +448,12 @@ fn in_context(context: &str, error: Error) -> Error {
     match root_cause(&error) {
         Error::MemoryError(_) => error,
         _ => Error::runtime(format!("{context}: {}", message_of(&error))),
+    }
+}
+
+#[cfg(test)]
+impl Interpreter {
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.sandbox.as_ref().map_or(0, |sandbox| sandbox.lua.used_memory())
     }
 }

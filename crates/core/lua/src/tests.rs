@@ -262,3 +262,12 @@ proptest! {
         prop_assert_eq!(run_in(&mut interpreter(), &source, value.to_string().as_bytes(), AMPLE), Ok(":1\r\n".to_owned()));
     }
 }
+
+#[test]
+fn scripts_that_run_once_take_little_memory() {
+    let mut interpreter = interpreter();
+    for number in 0..20_000 {
+        run_in(&mut interpreter, &format!("return {number}"), b"", AMPLE).expect("it is short");
+    }
+    assert!(interpreter.used_bytes() < 4 << 20, "{}", interpreter.used_bytes());
+}

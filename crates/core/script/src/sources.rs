@@ -8,6 +8,8 @@ use rivermark_commands::script::Script;
 
 /// All scripts of BullMQ take about 1 MiB. A node keeps twice this at most.
 const GENERATION_BYTES_MAX: usize = 16 << 20;
+/// A program that puts its arguments into the source would otherwise take hours to fill the generations.
+const GENERATION_SOURCES_MAX: usize = 4096;
 /// What a source counts besides its text.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -45,7 +47,7 @@ impl Sources {
 impl Generations {
     fn insert(&mut self, hash: Bytes, source: Bytes) {
         let bytes = OVERHEAD_BYTES + source.len();
-        if self.current_bytes + bytes > GENERATION_BYTES_MAX {
+        if self.current_bytes + bytes > GENERATION_BYTES_MAX || self.current.len() >= GENERATION_SOURCES_MAX {
             self.previous = std::mem::take(&mut self.current);
             self.current_bytes = 0;
         }
@@ -67,5 +69,16 @@ mod tests {
             assert!(sources.get(&[0]).is_some());
         }
         assert_eq!([1, 5].map(|number| sources.get(&[number]).is_some()), [false, true]);
+    }
+
+    #[test]
+    fn few_of_many_small_sources_are_kept() {
+        let sources = Sources::default();
+        let hash = |number: usize| Bytes::from(number.to_string());
+        for number in 0..=2 * GENERATION_SOURCES_MAX {
+            sources.remember(&Script { hash: hash(number), source: "return 1".into() });
+        }
+        assert!(sources.get(&hash(0)).is_none());
+        assert!(sources.get(&hash(GENERATION_SOURCES_MAX)).is_some());
     }
 }
