@@ -144,3 +144,25 @@ fn the_cluster_follows_its_goal_file_but_removes_no_node() {
     }
     assert_eq!(members(&cluster), [1, 2, 3]);
 }
+
+#[test]
+fn a_late_edit_of_the_goal_file_adds_no_removed_node_again() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let [late, current] = ["late.toml", "current.toml"].map(|name| directory.path().join(name));
+    fs::write(&late, "nodes = 1").expect("a file of ours");
+    fs::write(&current, "nodes = 2").expect("a file of ours");
+    let mut cluster = Cluster::start_with(1, 1, &format!("goal-file = {late:?}"));
+    let path = current.display().to_string();
+    cluster.start_node_with(2, |config| drop(config.insert("goal-file".into(), path.into())));
+    expect_success(&cluster.operate(&["scale", "--nodes", "2", "--shards", "1"]));
+    cluster
+        .wait_until("it is reported", |it| it.status(0)["hints"].to_string().contains("goal-files-differ"));
+    let editor = std::thread::spawn(move || {
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        fs::copy(current, late).expect("files of ours");
+    });
+    expect_success(&cluster.operate(&["scale", "--nodes", "1", "--wait-for", "removal"]));
+    editor.join().expect("the file is edited");
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    assert_eq!(members(&cluster), [1]);
+}

@@ -35,6 +35,10 @@ use crate::client::Client;
 const SHARDS_UPGRADED_WITHIN: Duration = Duration::from_secs(30);
 /// Long enough for an election, or for most moves between shards.
 const RETRY_FOR: Duration = Duration::from_secs(15);
+/// A kubelet updates the files of a ConfigMap within this time.
+const GOAL_FILES_AGREE_WITHIN: Duration = Duration::from_secs(120);
+/// The cluster applies an edit within this time after the files agree.
+const GOAL_FILE_ADOPTED_WITHIN: Duration = Duration::from_secs(3);
 
 /// # Errors
 /// The cluster cannot be reached or refuses, or the change takes longer than the caller wants to wait.
@@ -117,6 +121,10 @@ impl Operation {
                 (depart(old, Departure::ReplaceWith(NodeId::new(*new))), goal, false)
             }
         };
+        let ends_at_removal = matches!(arguments, OperateArguments::Scale { wait_for: WaitFor::Removal, .. });
+        if ends_at_removal && !goal.dry_run {
+            self.wait_for_goal_files().await;
+        }
         let topology = self.operator.topology().await?;
         let mut requester = Requester { operator: &self.operator, topology, is_forced, requests: Vec::new() };
         let (change, replication) =
@@ -135,7 +143,6 @@ impl Operation {
         {
             clocks::check_replication(&self.operator, &self.operator.topology().await?, *replicas).await?;
         }
-        let ends_at_removal = matches!(arguments, OperateArguments::Scale { wait_for: WaitFor::Removal, .. });
         let Self { operator, client, wait_max } = self;
         if goal.dry_run {
             return preview::print(&operator.topology().await?, &status(client).await?, change, replication);
@@ -145,6 +152,22 @@ impl Operation {
             .await?;
         self.mention_few_replicas().await;
         Ok(())
+    }
+
+    /// An earlier edit that has reached only some nodes could otherwise add the removed ones again, just before they are stopped.
+    async fn wait_for_goal_files(&self) {
+        let differ = async || {
+            let hints = status(&self.client).await.map(|status| status.hints).unwrap_or_default();
+            hints.iter().any(|hint| hint.kind == "goal-files-differ")
+        };
+        if differ().await {
+            say!("waiting until all nodes have the same goal file");
+            let deadline = Instant::now() + GOAL_FILES_AGREE_WITHIN.min(self.wait_max);
+            while Instant::now() < deadline && differ().await {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        sleep(GOAL_FILE_ADOPTED_WITHIN).await;
     }
 
     /// More nodes do not make a cluster any safer by themselves.

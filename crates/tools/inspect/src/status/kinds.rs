@@ -77,6 +77,8 @@ kinds! {
             "A node [keeps failing](failure-handling.md#a-node-that-keeps-failing), and leads no shard for a while"),
         GoalFileRefused("goal-file-refused", Hint,
             "The cluster has refused the [number of nodes](../operating/scaling.md#changing-the-number-of-nodes) that a file asks for"),
+        GoalFilesDiffer("goal-files-differ", Hint,
+            "The nodes' [goal files](../operating/scaling.md#changing-the-number-of-nodes) differ, so the cluster applies no edit"),
     }
     Data {
         WritesLost("writes-lost", Finding,
