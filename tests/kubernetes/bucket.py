@@ -30,7 +30,8 @@ class Bucket:
 
     def replace_key(self, key: str) -> None:
         """The server reads its keys only when it starts."""
-        self.server.terminate()
+        # While it stops in order, it answers that existing files are missing, which the status reports as a loss.
+        self.server.kill()
         self.server.wait(60)
         self.start(key)
         wait_until("the bucket is back", lambda: self.request("GET", "") is not None)

@@ -379,6 +379,7 @@ def test_one_node_grows_to_three_copies_and_back(cluster: Cluster) -> None:
     release.install(SINGLE, *(f"extraContainers[0].{field}" for field in container.split(",")))
     uids = release.uids()
     assert len(release.pods()[1]["status"]["containerStatuses"]) == 2
+    wait_until("the Service leads to the pod", lambda: serves(release))
     release.client().xadd("orders", {"item": "book"})
     release.upgrade("nodes=3,replication=3,shards=2")
     release.settle(3)
@@ -398,6 +399,7 @@ def test_a_restore_happens_once(cluster: Cluster) -> None:
     single = f"{SINGLE},backup.enabled=true,backup.schedule=@yearly"
     source = Release(cluster, "rivermark-source")
     source.install(single)
+    wait_until("the Service leads to the pod", lambda: serves(source))
     source.client().xadd("orders", {"item": "book"})
     assert source.back_up("first").startswith("Succeeded")
     (backup,) = cluster.directory.glob("volumes/*/rivermark-*.backup")
@@ -409,6 +411,7 @@ def test_a_restore_happens_once(cluster: Cluster) -> None:
 
     release = Release(cluster, "rivermark-once")
     release.install(values, f"restore.files={{{old.name}}}")
+    wait_until("the Service leads to the pod", lambda: serves(release))
     assert release.client().delete("orders") == 1
     jobs = release.jobs("restore")
     release.upgrade()
