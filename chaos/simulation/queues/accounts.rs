@@ -90,7 +90,9 @@ fn auditors(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Vec<Audit
     };
     (0..AUDITS)
         .map(|number| {
-            Auditor::new(&options, number).with_paths(spec.version >= rivermark_types::versions::PATHS)
+            Auditor::new(&options, number)
+                .with_paths(spec.version >= rivermark_types::versions::PATHS)
+                .with_memory_limit(spec.has(Feature::TightMemory))
         })
         .collect()
 }

@@ -67,6 +67,12 @@ impl Auditor {
         self
     }
 
+    #[must_use]
+    pub fn with_memory_limit(self, has_limit: bool) -> Self {
+        self.audit.borrow_mut().may_lack_memory = has_limit;
+        self
+    }
+
     /// What it records, which stays available if the run fails.
     pub fn audit(&self) -> Rc<RefCell<Audit>> {
         Rc::clone(&self.audit)

@@ -24,6 +24,8 @@ pub struct Audit {
     pub steps: Vec<Step>,
     /// The dead letters of all groups after the last step, when none is in transit. `None` if the run did not get that far.
     pub dead_letters: Option<Vec<DeadLetter>>,
+    /// Whether the run sets a limit on memory at times.
+    pub may_lack_memory: bool,
 }
 
 /// What led from the previous view to this one.

@@ -13,7 +13,7 @@ use rivermark_oracle::{Findings, Invariant, Violation};
 /// Compares every account in every view with the books. It stops at the first violation, from which others would follow.
 pub fn check(audit: &Audit) -> (Findings, AuditCounts) {
     let Some(Step { view, .. }) = audit.steps.first() else { return Default::default() };
-    let ledgers = (0..view.groups.len()).map(Ledger::new).collect();
+    let ledgers = (0..view.groups.len()).map(|group| Ledger::new(group, audit.may_lack_memory)).collect();
     let counts = AuditCounts::default();
     let mut checker = Checker {
         ledgers,

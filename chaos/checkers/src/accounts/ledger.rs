@@ -36,6 +36,7 @@ struct Offers {
 #[derive(Default)]
 pub struct Ledger {
     group: usize,
+    may_lack_memory: bool,
     ownership: Ownership,
     offers: Offers,
     dumped: Offers,
@@ -53,8 +54,8 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    pub fn new(group: usize) -> Self {
-        Self { group, ..Self::default() }
+    pub fn new(group: usize, may_lack_memory: bool) -> Self {
+        Self { group, may_lack_memory, ..Self::default() }
     }
 
     pub fn has_copy(&self, id: EntryId) -> bool {
@@ -239,6 +240,9 @@ impl Ledger {
                     *job = if self.ownership == Ownership::DeadLetter { Job::Kept } else { Job::Trimmed };
                 }
             }
+            if self.may_lack_copy(change, id) {
+                self.in_doubt.insert(*id);
+            }
             if change.may_trim_unfinished || !is_unfinished {
                 continue;
             }
@@ -254,6 +258,13 @@ impl Ledger {
             self.is_step_in_doubt = true;
         }
         Ok(())
+    }
+
+    /// At `maxmemory`, only one of the groups in which a trimmed job is pending is sure to get a copy of it.
+    fn may_lack_copy(&self, change: &Change<'_>, id: &EntryId) -> bool {
+        let wants_copy =
+            |group: &&GroupView| group.ownership == Ownership::DeadLetter && group.pending.contains_key(id);
+        self.may_lack_memory && change.before.groups.iter().filter(wants_copy).count() > 1
     }
 
     fn receive_redriven(&mut self, view: &GroupView) {

@@ -91,6 +91,7 @@ fn step(ownership: Ownership, line: &str) -> Step {
 fn audit(ownership: Ownership, script: &str, dead: &[u64]) -> Audit {
     Audit {
         keys: Vec::new(),
+        may_lack_memory: false,
         steps: DELIVERED.split(';').chain(script.split(';')).map(|line| step(ownership, line)).collect(),
         dead_letters: Some(
             dead.iter().map(|ms| DeadLetter { group: 0, job: id(*ms), payload: *ms }).collect(),
@@ -102,6 +103,26 @@ fn audit(ownership: Ownership, script: &str, dead: &[u64]) -> Audit {
 fn assert_finds(audit: &Audit, expected: Option<Invariant>) {
     let found = check(audit).0.violations;
     assert_eq!(found.first().map(|violation| violation.invariant), expected, "{audit}{found:?}");
+}
+
+#[test]
+fn a_trimmed_job_is_lost_only_if_memory_may_lack_a_copy_for_each_group() {
+    let mut lost = audit(Owning, "trim: 2 |1| 1 | 2 0 2 0 0 0; wait: 2 |1|| 2 0 1 0 0 1", &[]);
+    lost.may_lack_memory = true;
+    assert_finds(&lost, Some(AccountExact));
+    for step in &mut lost.steps {
+        step.view.groups.push(step.view.groups[0].clone());
+    }
+    // The script reads in the first group only.
+    let second_read = Step {
+        action: Action::Read { group: 1, is_noack: false, delivered: Some(vec![id(1)]) },
+        ..lost.steps[3].clone()
+    };
+    lost.steps[3].view.groups[1] = lost.steps[2].view.groups[1].clone();
+    lost.steps.insert(4, second_read);
+    assert_finds(&lost, None);
+    lost.may_lack_memory = false;
+    assert_finds(&lost, Some(AccountExact));
 }
 
 #[test]
