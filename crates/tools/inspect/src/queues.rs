@@ -1,6 +1,6 @@
 //! Queues made of lists and sorted sets, whichever library made them: `/v1/queues`.
 //!
-//! [`survey`] reads them from a machine, [`QueueTrends`] turns successive surveys into rows, and [`QueuesRequest`] selects those.
+//! [`survey()`] reads them from a machine, [`QueueTrends`] turns successive surveys into rows, and [`QueuesRequest`] selects those.
 
 mod arrivals;
 mod declared;
