@@ -73,7 +73,7 @@ fn has_text_of(reply: &Reply, bytes: usize) -> bool {
 }
 
 #[test]
-fn no_command_lets_stalled_clients_grow_a_node_far_beyond_the_budget() {
+fn no_command_lets_stalled_clients_grow_a_node_beyond_twice_the_budget() {
     let cluster = Cluster::start(1, 1);
     let connection = &mut cluster.connect(0);
     let names = names_with_keys(run(connection, "COMMAND").items());
@@ -96,9 +96,8 @@ fn no_command_lets_stalled_clients_grow_a_node_far_beyond_the_budget() {
             sleep(Duration::from_millis(80));
             let held = held_bytes(connection) / MIB;
             let grown = resident_mib(cluster.pid(0)).saturating_sub(before);
-            // The allocator keeps the memory of spooled replies for up to a second.
             assert!(
-                held <= 2 * BUDGET_MIB + 1 && grown <= 2 * BUDGET_MIB + BUDGET_MIB / 2,
+                held.max(grown) <= 2 * BUDGET_MIB + 1,
                 "{call}: {held} MiB are held, and the node grew by {grown}"
             );
         }

@@ -18,7 +18,7 @@ pub const TESTS: [&str; 23] = [
     "cluster::history::moves::a_large_stream_shares_its_files_or_is_refused_for_lack_of_space",
     "cluster::moves::commands_for_the_new_key_wait_for_the_stream_and_others_do_not",
     "cluster::overload::a_paused_follower_does_not_fill_the_memory_of_its_leader",
-    "cluster::overload::budget::no_command_lets_stalled_clients_grow_a_node_far_beyond_the_budget",
+    "cluster::overload::budget::no_command_lets_stalled_clients_grow_a_node_beyond_twice_the_budget",
     "cluster::pubsub::subscribers_on_three_nodes_and_a_router_get_every_message_in_order",
     "cluster::reshard::shards_are_added_with_nodes_and_merge_across_them",
     "cluster::reshard::steps::the_coordinator_is_killed",
