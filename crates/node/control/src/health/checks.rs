@@ -4,6 +4,7 @@ pub(crate) mod clients;
 pub mod copies;
 pub(super) mod credentials;
 mod goal;
+pub(crate) mod goal_files;
 pub(crate) mod leaders;
 mod limits;
 pub(crate) mod pins;

@@ -38,7 +38,7 @@ use crate::health::assembly::{all_routers, assemble};
 use crate::health::certificates::CertificateCheck;
 use crate::health::checks::clients::{self, ClientHints};
 use crate::health::checks::credentials::{self, ConfiguredPasswords, is_default_open};
-use crate::health::checks::{copies, leaders, pins, pressure_findings, refusals};
+use crate::health::checks::{copies, goal_files, leaders, pins, pressure_findings, refusals};
 use crate::health::events::Events;
 use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
@@ -371,7 +371,7 @@ impl HealthMonitor {
             status.goal = has_work.then(|| progress(&topology, &plan, &status.nodes));
         }
         status.hints.extend(self.goal_file_hints());
-        status.hints.extend(different_goal_files(responses));
+        status.hints.extend(goal_files::check(responses));
         status.hints.extend(clients::reported(responses.values().flatten()));
         status.hints.extend(self.passwords.lock().update(&topology, responses));
         status.hints.extend(credentials::open_ports(responses.values().flatten()));
@@ -553,14 +553,4 @@ impl ClusterHealth for HealthMonitor {
     fn check_client_hints(&self) {
         self.client_hints.check();
     }
-}
-
-/// The cluster applies an edit only once all files have it.
-fn different_goal_files(responses: &BTreeMap<NodeId, Option<NodeStatus>>) -> Option<Finding> {
-    let mut nodes = responses.values().flatten();
-    let first = nodes.next()?;
-    let other = nodes.find(|other| other.configured_goal != first.configured_goal)?;
-    let what = format!("the goal files of nodes {} and {} differ", first.id, other.id);
-    let advice = "make the same edit on every node. Kubernetes does that within two minutes";
-    Some(Finding::new(Kind::GoalFilesDiffer, what, advice))
 }

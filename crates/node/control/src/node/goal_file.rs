@@ -11,6 +11,7 @@ use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_types::NodeId;
 use rivermark_wire::peer::NodeStatus;
 
+use crate::health::checks::goal_files;
 use crate::node::Node;
 
 const LOG_TARGET: &str = "rivermark_server::node::goal_file";
@@ -51,9 +52,8 @@ async fn adopt(
     let Some(record) = record else { return Ok(()) };
     // An orchestrator updates the files one by one, and the next leader might otherwise go back to the old numbers.
     let responses = health_monitor.poll_nodes().await;
-    let own = responses.get(&cluster.id()).and_then(Option::as_ref).map(|own| &own.configured_goal);
-    if let Some(other) = responses.values().flatten().find(|other| Some(&other.configured_goal) != own) {
-        return Err(format!("that of node {} is different", other.id));
+    if let Some(difference) = goal_files::check(&responses) {
+        return Err(difference.what);
     }
     let has_wrong_clock = |node: &&NodeStatus| node.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
     let wrong_clocks =
