@@ -24,6 +24,8 @@ pub enum Protocol {
 
 /// Once this much is encoded, the rest of a list may be deferred.
 pub(super) const CHUNK_BYTES: usize = 128 * 1024;
+/// The type mark, the length and two line ends.
+const BULK_FRAMING_BYTES_MAX: usize = 1 + 20 + 4;
 /// A larger payload of a message is sent from the memory that its receivers share.
 const COPIED_PAYLOAD_BYTES_MAX: usize = 16 * 1024;
 
@@ -72,7 +74,12 @@ impl<'a> ReplyWriter<'a> {
     /// Whether the encoded bytes should be sent before more items of a list are encoded.
     #[inline]
     pub(crate) fn is_chunk_full(&self) -> bool {
-        self.backlog.as_ref().is_some_and(|backlog| backlog.bytes + self.out.len() >= CHUNK_BYTES)
+        self.backlog.is_some() && self.written_bytes() >= CHUNK_BYTES
+    }
+
+    #[inline]
+    fn written_bytes(&self) -> usize {
+        self.backlog.as_ref().map_or(0, |backlog| backlog.bytes) + self.out.len()
     }
 
     /// Defers `write` until everything before this position has been sent. Until then it holds about `bytes` of memory.
@@ -108,11 +115,11 @@ impl<'a> ReplyWriter<'a> {
         text_bytes: usize,
         write: fn(T, &mut ReplyWriter<'_>),
     ) {
-        let start = self.out.len();
+        let start = self.written_bytes();
         while let Some(item) = items.next() {
             write(item, self);
             if self.is_chunk_full() && items.len() > 0 {
-                let left = text_bytes.saturating_sub(self.out.len().saturating_sub(start));
+                let left = text_bytes.saturating_sub(self.written_bytes() - start);
                 return self.defer(size_of_val(items.as_slice()) + left, move |writer| {
                     writer.items(items, left, write)
                 });
@@ -153,9 +160,28 @@ impl<'a> ReplyWriter<'a> {
     /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        if bytes.len() >= CHUNK_BYTES {
+            return self.long_bulk(bytes);
+        }
         self.header(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
         self.end();
+    }
+
+    /// Gives the string a buffer of its own. One that grows by doubling could take twice the memory that the reply counts for.
+    #[cold]
+    fn long_bulk(&mut self, bytes: &[u8]) {
+        let mut encoded = BytesMut::with_capacity(bytes.len() + BULK_FRAMING_BYTES_MAX);
+        ReplyWriter::new(&mut encoded, self.protocol).header(b'$', bytes.len());
+        encoded.extend_from_slice(bytes);
+        encoded.extend_from_slice(b"\r\n");
+        match &mut self.backlog {
+            Some(backlog) => {
+                backlog.push_encoded(self.out.split());
+                backlog.push_encoded(encoded);
+            }
+            None => self.out.unsplit(encoded),
+        }
     }
 
     /// Writes a number in decimal as a bulk string.

@@ -94,7 +94,7 @@ impl Output {
         let mut chunk = Self::default();
         while chunk.len() < CHUNK_BYTES {
             match self.backlog.segments.pop_front() {
-                Some(Segment::Encoded(encoded)) => {
+                Some(Segment::Encoded(encoded)) if encoded.len() < CHUNK_BYTES => {
                     self.backlog.bytes -= encoded.len();
                     chunk.tail.unsplit(encoded);
                 }
@@ -102,8 +102,8 @@ impl Output {
                     self.backlog.bytes -= bytes;
                     write(&mut chunk.writer(protocol));
                 }
-                Some(shared @ Segment::Shared(_)) => {
-                    self.backlog.segments.push_front(shared);
+                Some(long @ (Segment::Encoded(_) | Segment::Shared(_))) => {
+                    self.backlog.segments.push_front(long);
                     break;
                 }
                 None => break,
@@ -127,6 +127,28 @@ mod tests {
     use super::*;
     use crate::RedisVersion;
     use crate::reply::write_outcome;
+
+    #[test]
+    fn long_strings_take_no_more_memory_than_they_count_for() {
+        let capacity = |output: &Output| {
+            let of_segment = |it: &Segment| if let Segment::Encoded(it) = it { it.capacity() } else { 0 };
+            output.backlog.segments.iter().map(of_segment).sum::<usize>() + output.tail.capacity()
+        };
+        let value = vec![b'x'; 1 << 20];
+        let mut output = Output::default();
+        for _ in 0..3 {
+            output.writer(Protocol::Resp2).ok();
+            output.writer(Protocol::Resp2).bulk(&value);
+        }
+        let mut sent = Vec::new();
+        while !output.is_empty() {
+            let front = output.front().to_vec();
+            assert!(capacity(&output) < output.len() + 1024, "{} for {}", capacity(&output), output.len());
+            output.advance(front.len());
+            sent.extend(front);
+        }
+        assert!(sent == [b"+OK\r\n$1048576\r\n", &value[..], b"\r\n"].concat().repeat(3));
+    }
 
     #[test]
     fn chunks_add_up_to_the_whole_for_any_write_size() {

@@ -63,6 +63,8 @@ pub(crate) fn dump(
             record => record.encode(&mut encoded),
         }
         put_varint(&mut out, encoded.len() as u64);
+        // The hash must not double the buffer of a large string.
+        out.reserve(encoded.len() + HASH_BYTES);
         out.extend_from_slice(&encoded);
         if out.len() + HASH_BYTES > bytes_max {
             return Ok(None);
