@@ -7,6 +7,10 @@ use std::collections::VecDeque;
 
 use rivermark_types::ShardId;
 
+/// A small entry takes several times its size, with its place in the index and the buffer in which it has arrived. So many are still
+/// seconds of a busy node's log.
+const ENTRIES_MAX: usize = 16_000;
+
 #[derive(Debug)]
 struct Item {
     shard: ShardId,
@@ -32,10 +36,26 @@ impl CacheLedger {
 
     /// Passes the oldest entries to `evict` until the rest fits.
     pub(crate) fn shrink(&mut self, bytes_max: u64, mut evict: impl FnMut(ShardId, u64)) {
-        while self.bytes > bytes_max {
+        while self.bytes > bytes_max || self.items.len() > ENTRIES_MAX {
             let Some(item) = self.items.pop_front() else { return };
             self.bytes -= item.bytes;
             evict(item.shard, item.ticket);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_entries_are_limited_by_their_number() {
+        let mut ledger = CacheLedger::default();
+        let mut evicted = Vec::new();
+        for ticket in 0..ENTRIES_MAX as u64 + 2 {
+            ledger.add(ShardId::new(0), ticket, 50);
+            ledger.shrink(24 << 20, |_, ticket| evicted.push(ticket));
+        }
+        assert_eq!(evicted, [0, 1]);
     }
 }
