@@ -12,6 +12,7 @@ pub(crate) fn check(responses: &BTreeMap<NodeId, Option<NodeStatus>>) -> Option<
     let first = nodes.next()?;
     let other = nodes.find(|other| other.configured_goal != first.configured_goal)?;
     let what = format!("the goal files of nodes {} and {} differ", first.id, other.id);
-    let advice = "make the same edit on every node. Kubernetes does that within two minutes";
+    let advice = "make the same edit on every node. Kubernetes does that within two minutes. \
+        If a node cannot read its file, only its own status gives the reason";
     Some(Finding::new(Kind::GoalFilesDiffer, what, advice))
 }
