@@ -8,7 +8,8 @@ ARG RUST_IMAGE=rust:1.95-bookworm
 FROM ${RUST_IMAGE} AS manifests
 WORKDIR /source
 COPY . .
-RUN find . ! -type d ! -name Cargo.toml ! -name Cargo.lock ! -name lib.rs ! -name main.rs ! -path '*/examples/*.rs' -delete \
+RUN find . ! -type d ! -name Cargo.toml ! -name Cargo.lock ! -name lib.rs ! -name main.rs ! -path '*/examples/*.rs' \
+        ! -path ./.cargo/config.toml -delete \
     && find . -type d -empty -delete \
     && for file in $(find . -name '*.rs'); do echo 'pub fn main() {}' > "$file"; done
 

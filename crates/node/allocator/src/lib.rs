@@ -59,6 +59,14 @@ unsafe impl GlobalAlloc for Allocator {
 mod tests {
     use super::*;
 
+    /// `.cargo/config.toml` turns mimalloc's large pages off. With them, this size would be rounded up to that of their blocks.
+    #[test]
+    fn a_large_block_has_a_page_of_its_own() {
+        // SAFETY: it only computes a number.
+        let size = unsafe { libmimalloc_sys::mi_good_size(100_000) };
+        assert_eq!(size, 102_400, "if you set CFLAGS, add those of .cargo/config.toml");
+    }
+
     #[test]
     fn blocks_of_every_size_stay_aligned_after_realloc() {
         for (align, size) in
