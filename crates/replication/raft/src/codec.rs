@@ -12,7 +12,8 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes};
 use openraft::EntryPayload;
 use openraft::impls::EmptyNode;
-use rivermark_raft_log::{EncodedPayload, EntryCodec};
+use rivermark_raft_log::{EncodedPayload, EntryCodec, LogStorage, ShardLog};
+use rivermark_tasks::offload;
 use rivermark_types::ReplicaId;
 
 use crate::type_config::{
@@ -24,6 +25,13 @@ const TAG_NORMAL: u8 = 2;
 const TAG_MEMBERSHIP: u8 = 3;
 const MEMBERSHIP_VERSION: u8 = 1;
 const META_VERSION: u8 = 1;
+
+pub(crate) type Storage = LogStorage<TypeConfig, Codec>;
+
+/// A shard's log, with entries in this encoding.
+pub(crate) fn storage(log: ShardLog) -> Storage {
+    Storage::new(log).offloading(|read| Box::pin(async { offload(read).await? }))
+}
 
 /// Encodes log entries for the log. The bytes of payloads are shared, never copied.
 #[derive(Debug)]
@@ -51,6 +59,18 @@ impl EntryCodec<TypeConfig> for Codec {
         };
         Ok(Entry { log_id, payload })
     }
+
+    fn placeholder(mut entry: Entry) -> Entry {
+        if let EntryPayload::Normal(payload) = &mut entry.payload {
+            *payload = Payload(Bytes::new());
+        }
+        entry
+    }
+}
+
+/// An entry whose payload is really empty would only be read once more.
+pub(crate) fn is_placeholder(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(payload) if payload.0.is_empty())
 }
 
 /// The encoding has a version, the sets of voters (two while they are changing, otherwise one), and all replicas.

@@ -12,6 +12,7 @@ use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::{Stream, stream};
 use openraft::alias::{CommittedLeaderIdOf, LogIdOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -41,6 +42,10 @@ pub trait EntryCodec<C: RaftTypeConfig>: Send + Sync + 'static {
     /// # Errors
     /// This build does not understand the payload.
     fn decode(id: LogIdOf<C>, payload: EncodedPayload) -> io::Result<C::Entry>;
+
+    /// Returns what the engine keeps of a committed entry until it is applied. The state machine then reads the rest itself. A
+    /// membership must stay, because the engine's answer to a change of members is made from it.
+    fn placeholder(entry: C::Entry) -> C::Entry;
 }
 
 /// Splits a committed leader id into its components.
@@ -165,6 +170,30 @@ where
         range: RB,
     ) -> Result<Vec<C::Entry>, io::Error> {
         self.read(bounds(range), usize::MAX).await
+    }
+
+    /// The engine calls this for everything that is committed, and keeps the result until it is applied. That can be hundreds of
+    /// megabytes of a replica that catches up, so it gets only [placeholders](EntryCodec::placeholder).
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<C::Entry>> + OptionalSend {
+        let mut left = bounds(range);
+        let mut kept = Vec::new();
+        while !left.is_empty() {
+            match self.read(left.clone(), LIMITED_READ_BYTES).await {
+                Ok(entries) => {
+                    let Some(last) = entries.last() else { break };
+                    left.start = LogIndex::new(last.index() + 1);
+                    kept.extend(entries.into_iter().map(|entry| Ok(K::placeholder(entry))));
+                }
+                Err(error) => {
+                    kept.push(Err(error));
+                    break;
+                }
+            }
+        }
+        stream::iter(kept)
     }
 
     async fn read_vote(&mut self) -> Result<Option<VoteOf<C>>, io::Error> {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use openraft::{Config, SnapshotPolicy, WatchSender};
 use rivermark_commands::MachineKind;
-use rivermark_raft_log::{LogStorage, RaftLog};
+use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
 use rivermark_tasks::{Ticker, offload};
 use rivermark_tiering::{HistoryContext, MachineCell, ReplicaHistory};
@@ -13,14 +13,13 @@ use rivermark_types::{NodeId, ShardId};
 use tokio_util::sync::CancellationToken;
 
 use crate::clocks::Clocks;
-use crate::codec::Codec;
+use crate::codec;
 use crate::error::{FatalError, ReplicaError};
 use crate::replica::apply::{Applier, Observers, Raft};
 use crate::replica::data::find_damage;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::propose::linger::NodeLoad;
 use crate::timing::Timing;
-use crate::type_config::TypeConfig;
 
 #[cfg(test)]
 mod tests;
@@ -68,9 +67,7 @@ impl Engine {
         let config = Arc::new(engine_config(shard, &context.timing));
         let log_end = network.log_end.clone();
         let on_append = move |index| _ = log_end.send_if_different(index);
-        let mut storage = LogStorage::<TypeConfig, Codec>::new(log.clone())
-            .on_append(on_append)
-            .offloading(|read| Box::pin(async { offload(read).await? }));
+        let mut storage = codec::storage(log.clone()).on_append(on_append);
         let fatal = loop {
             let cell = Arc::new(MachineCell::new(kind));
             let stopping = CancellationToken::new();

@@ -11,7 +11,7 @@ use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{EntryPayload, Membership, OptionalSend, RaftSnapshotBuilder, StorageError};
+use openraft::{EntryPayload, Membership, OptionalSend, RaftLogReader, RaftSnapshotBuilder, StorageError};
 use rivermark_fs::{OsFileSystem, SharedFileSystem, SimulatedFileSystem};
 use rivermark_types::ShardId;
 
@@ -28,6 +28,13 @@ openraft::declare_raft_types!(
 struct Codec;
 
 impl EntryCodec<Types> for Codec {
+    fn placeholder(mut entry: openraft::alias::EntryOf<Types>) -> openraft::alias::EntryOf<Types> {
+        if let EntryPayload::Normal(text) = &mut entry.payload {
+            text.clear();
+        }
+        entry
+    }
+
     fn encode(entry: &openraft::alias::EntryOf<Types>) -> Vec<Bytes> {
         let mut head = BytesMut::new();
         match &entry.payload {
@@ -190,6 +197,17 @@ async fn a_leader_cannot_replace_a_committed_entry() {
     assert_eq!(log.state().unwrap().last, Some(id(1, 5)), "nothing is dropped");
     storage.truncate_after(at(3)).await.unwrap();
     assert_eq!(log.state().unwrap().last, Some(id(1, 3)));
+}
+
+#[tokio::test]
+async fn the_engine_keeps_no_payload_that_waits_to_be_applied() {
+    let (_, mut storage, _) = Builder(Disk::Simulated).build().await.unwrap();
+    let id = |index| openraft::testing::log_id::<Types>(1, 2, index);
+    let written = (1..=50).map(|index| RaftEntry::new_normal(id(index), "x".repeat(100)));
+    storage.append(written, openraft::storage::IOFlushed::noop()).await.unwrap();
+    let waiting: Vec<_> = storage.entries_stream(1..).await.try_collect().await.unwrap();
+    assert!(waiting.iter().map(|entry| entry.log_id).eq((1..=50).map(id)));
+    assert!(waiting.iter().all(|entry| entry.payload == EntryPayload::Normal(String::new())));
 }
 
 #[tokio::test]

@@ -584,6 +584,19 @@ async fn the_log_is_truncated_before_a_snapshot_that_contradicts_it_is_installed
     assert_eq!(engine.mock.state().calls, [Call::Truncate, Call::InstallSnapshot]);
 }
 
+/// For `apply.rs`, which reads committed log entries only when it comes to apply them.
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_purges_no_committed_entry_that_waits_to_be_applied() {
+    let engine = Engine::follower().await;
+    let hung = engine.mock.disk.lock().await;
+    engine.append(1..=3, 3).await;
+    timeout(LONG, engine.receive_snapshot(log_id(2, 9))).await.expect_err("it waits for the machine");
+    assert!(engine.mock.state().log.keys().copied().eq(0..=3));
+    drop(hung);
+    sleep(MOMENT).await;
+    assert_eq!((engine.applied(), engine.mock.state().log.len()), (Some(9), 0));
+}
+
 /// For `contradiction` in `snapshot/receiving.rs`.
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_that_contradicts_committed_entries_stops_the_engine() {
