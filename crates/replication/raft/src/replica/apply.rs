@@ -13,9 +13,6 @@
 //!
 //! The cold blobs of a light log entry are fetched first, without the lock. A heavy one reads them as it goes.
 //!
-//! The engine passes on committed log entries without their payloads, except at its start. The payloads are read here, a MiB at a
-//! time, so that a backlog stays on the disk. The engine purges no log entry before it is applied.
-//!
 //! An Attach waits for its slot image, and is then applied like any other log entry.
 //!
 //! The machine's state is not durable by itself. It is rebuilt from the latest snapshot and the log.
@@ -28,7 +25,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use openraft::{EntryPayload, OptionalSend, RaftLogReader, WatchSender, alias};
+use openraft::{EntryPayload, OptionalSend, WatchSender, alias};
 use rivermark_commands::script::Publish;
 use rivermark_commands::{Applied, ApplyError, Attempt, Blobs, Effect, ScriptRunner, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
@@ -42,13 +39,15 @@ use rivermark_tiering::{Fetcher, Holder};
 use rivermark_types::{ReplicaId, SessionId, ShardId, Term, UnixMillis};
 use tokio::time::Instant;
 
-use crate::codec::{Storage, is_placeholder, storage};
+use self::read_ahead::ReadAhead;
+use crate::codec::{Storage, storage};
 use crate::replica::leadership::Leadership;
 use crate::replica::snapshot::building::SnapshotBuilder;
 use crate::replica::snapshot::{self, Installed, SnapshotData};
 use crate::replica::{convert, mutant_faults};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
+mod read_ahead;
 #[cfg(test)]
 mod tests;
 
@@ -366,20 +365,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut read = Vec::<Entry>::new().into_iter();
+        let mut read_ahead = ReadAhead::default();
         while let Some(item) = entries.next().await {
-            let (mut entry, responder) = item?;
+            let (entry, responder) = item?;
+            let entry = read_ahead.complete(entry, entries.size_hint().0, &mut self.reader).await?;
             let log_id = entry.log_id;
-            if is_placeholder(&entry) {
-                if read.as_slice().last().is_none_or(|last| last.log_id.index < log_id.index) {
-                    let end = log_id.index + 1 + entries.size_hint().0 as u64;
-                    read = self.reader.limited_get_log_entries(log_id.index, end).await?.into_iter();
-                }
-                // A replica that is being stopped may lose its log first.
-                entry = read.find(|it| it.log_id == log_id).ok_or_else(|| {
-                    io::Error::other(format!("the committed entry {log_id} is no longer in the log"))
-                })?;
-            }
             let began = Instant::now();
             self.apply_entry(entry, responder).await.inspect_err(|error| {
                 if !self.history.is_awaiting() {
