@@ -9,6 +9,7 @@ use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt};
 use rivermark_wire::raft as wire;
 use tonic::Status;
 
+use crate::node::rpc::append_window::AppendWindow;
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
 use crate::replica::divergence::lineage::Lineage;
 use crate::replica::{Replica, convert};
@@ -57,7 +58,10 @@ async fn respond(
             ready(request.is_ok())
         })
         .filter_map(|request| ready(request.ok()));
-    let results = replica.raft.stream_append(requests);
+    let window = Arc::new(AppendWindow::new());
+    let admitting = Arc::clone(&window);
+    let admitted = requests.then(move |request| Arc::clone(&admitting).admit(request));
+    let results = replica.raft.stream_append(admitted).inspect(move |_| window.answered());
     let responses = results.map(|result| result.map(convert::append_result_to_wire).map_err(engine_stopped));
     Ok(Box::pin(responses))
 }
