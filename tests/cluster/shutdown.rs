@@ -77,6 +77,23 @@ fn a_stopping_node_delivers_the_elements_that_it_has_popped() {
     assert_eq!(run(producer, "LLEN jobs"), Reply::Integer(pushed - received));
 }
 
+/// As Celery's worker does, which drops the job otherwise.
+#[test]
+fn a_worker_can_record_the_last_job_that_a_stopping_node_has_given_it() {
+    let cluster = Cluster::start(3, 1);
+    let (mut popping, mut recording) = (cluster.connect(1), cluster.connect(1));
+    run(&mut recording, "RPUSH jobs a");
+    let mut taken = 0;
+    while let Ok(job) = popping.command(&["BRPOPLPUSH", "jobs", "jobs", "0"]) {
+        assert_eq!(job.text().as_deref(), Some("a"));
+        taken += 1;
+        if taken == 10 {
+            cluster.signal(1, Signal::TERM);
+        }
+    }
+    assert_eq!(recording.command(&["HSET", "unacked", "a", "1"]).expect("a reply"), Reply::Integer(1));
+}
+
 #[test]
 fn a_stopping_node_waits_until_a_slow_worker_has_received_its_elements() {
     const ELEMENTS: i64 = 20;

@@ -1,5 +1,5 @@
-//! Stops a node in the order that disturbs clients least: it stops accepting connections, transfers leadership,
-//! completes the requests in flight, and then stops the replicas and the log.
+//! Stops a node in the order that disturbs clients least: it stops accepting connections, transfers leadership, ends
+//! blocking pops, completes the requests in flight, and then stops the replicas and the log.
 
 use std::time::Duration;
 
@@ -77,6 +77,10 @@ pub async fn stop(running: Running, transfer: LeadershipTransfer) {
     node.lifetime.closing.cancel();
     if transfer == LeadershipTransfer::Wait && !node.cluster.raft.transfer_all_leadership(5 * tenth).await {
         tracing::warn!(target: LOG_TARGET, "shutdown timed out transferring the leadership of some shards");
+    }
+    if transfer == LeadershipTransfer::Wait {
+        // A pop that takes longer is still delivered below.
+        let _ = timeout_at(began + 5 * tenth, node.lifetime.pops.drain()).await;
     }
     node.lifetime.stopping.cancel();
     connections.close();

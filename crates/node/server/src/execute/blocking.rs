@@ -282,6 +282,11 @@ async fn read_in_sequence(
     Ok(sequence.finish())
 }
 
+/// Whether a pop has taken an element.
+pub fn has_job(answer: &Answer) -> bool {
+    answer.outcome().is_some_and(|outcome| !is_empty(outcome) && !matches!(outcome, Outcome::Rejected(_)))
+}
+
 fn is_empty(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Nil | Outcome::NilArray)
         || matches!(outcome, Outcome::Streams(read) if read.streams.is_empty())

@@ -145,8 +145,15 @@ pub async fn perform(
             );
         }
         Task::Pop(write, block, permit) => {
+            let pops = &node.lifetime.pops;
+            // A first attempt may have taken a job, which must be delivered.
+            if pops.draining.is_cancelled() && first_attempt.is_none() {
+                return TaskResult::Abandoned;
+            }
+            let reader = Reader { stopping: &pops.draining, ..reader(permit) };
+            let pop = Box::pin(blocking::pop(shards, reader, write, block, first_attempt));
             return unless_gone(
-                Box::pin(blocking::pop(shards, reader(permit), write, block, first_attempt)).await,
+                pops.track(pop, |answer| answer.as_ref().is_some_and(blocking::has_job)).await,
             );
         }
         Task::FindScript(pending) => answer(

@@ -9,6 +9,7 @@ pub(crate) mod linger;
 pub(crate) mod memory;
 pub mod memory_meter;
 pub mod open_files;
+pub mod pop_drain;
 pub mod reexec;
 pub mod shutdown_request;
 pub mod shutdown_signals;

@@ -4,6 +4,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::process::pop_drain::PopDrain;
 use crate::process::shutdown_request::ShutdownRequest;
 
 pub struct ShutdownSignals {
@@ -18,18 +19,21 @@ pub struct ShutdownSignals {
     pub closing: CancellationToken,
     /// Cancelled when connections must close as soon as their in-flight requests are answered.
     pub stopping: CancellationToken,
+    pub pops: PopDrain,
 }
 
 impl Default for ShutdownSignals {
     fn default() -> Self {
         let (high, middle, low) = rand::random::<(u64, u64, u32)>();
+        let stopping = CancellationToken::new();
         Self {
             started: Instant::now(),
             run_id: format!("{high:016x}{middle:016x}{low:08x}"),
             unreachable_reasons: Mutex::default(),
             shutdown: ShutdownRequest::default(),
             closing: CancellationToken::new(),
-            stopping: CancellationToken::new(),
+            pops: PopDrain::new(&stopping),
+            stopping,
         }
     }
 }

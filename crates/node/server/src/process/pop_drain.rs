@@ -1,0 +1,79 @@
+//! Ends blocking pops shortly before a stopping node closes its connections.
+//!
+//! A pop removes its job. Celery's worker then records the job on another connection, and drops it if that fails.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// How long a worker has to record its job.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+pub struct PopDrain {
+    /// Cancelled when no pop may begin or wait any longer.
+    pub draining: CancellationToken,
+    running: TaskTracker,
+    last_taken_at: Mutex<Option<Instant>>,
+}
+
+impl PopDrain {
+    pub(super) fn new(stopping: &CancellationToken) -> Self {
+        Self {
+            draining: stopping.child_token(),
+            running: TaskTracker::new(),
+            last_taken_at: Mutex::default(),
+        }
+    }
+
+    /// Runs a pop, and notes the time if its result has a job.
+    pub(crate) async fn track<T>(&self, pop: impl Future<Output = T>, has_job: fn(&T) -> bool) -> T {
+        let _running = self.running.token();
+        let result = pop.await;
+        if has_job(&result) {
+            *self.last_taken_at.lock() = Some(Instant::now());
+        }
+        result
+    }
+
+    /// Ends the pops, and waits until the grace period of the last job is over.
+    pub async fn drain(&self) {
+        self.draining.cancel();
+        self.running.close();
+        self.running.wait().await;
+        let last_taken_at = *self.last_taken_at.lock();
+        if let Some(taken_at) = last_taken_at {
+            sleep_until(taken_at + GRACE_PERIOD).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// How long a drain takes that begins 500 ms after a pop.
+    async fn drain_ms(pop_ms: u64, has_job: fn(&()) -> bool) -> u128 {
+        let pops = PopDrain::new(&CancellationToken::new());
+        let pop = sleep(Duration::from_millis(pop_ms));
+        let drain = async {
+            sleep(Duration::from_millis(500)).await;
+            let began = Instant::now();
+            pops.drain().await;
+            began.elapsed().as_millis()
+        };
+        tokio::join!(pops.track(pop, has_job), drain).1
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_waits_for_running_pops_and_for_a_second_after_the_last_job() {
+        assert_eq!(drain_ms(100, |()| false).await, 0);
+        assert_eq!(drain_ms(700, |()| false).await, 200);
+        assert_eq!(drain_ms(100, |()| true).await, 600);
+        assert_eq!(drain_ms(700, |()| true).await, 1200);
+    }
+}
