@@ -32,6 +32,13 @@ def running(worker_ports: dict[str, int], router: int, directory: Path) -> Itera
         before = {library: len(printed(library, "ran")) for library in programs}
         wait_until(lambda: all(len(printed(library, "ran")) >= count + 5 for library, count in before.items()))
 
+    def wait_for_backlog(library: str) -> None:
+        """On a busy machine, a worker is slower than its producer. So the timeout is for each job."""
+        while left := printed(library, "accepted") - printed(library, "ran"):
+            print(f"{library} has not run {len(left)} of its jobs, such as{min(left)}")
+            wait_until(lambda: left & printed(library, "ran"))
+        assert printed(library, "ran") == printed(library, "accepted")
+
     with ExitStack() as stack:
         for library, port in worker_ports.items():
             output = stack.enter_context((directory / library).open("w"))
@@ -43,7 +50,8 @@ def running(worker_ports: dict[str, int], router: int, directory: Path) -> Itera
         for program in programs.values():
             program.stdin.close()
         wait_until(lambda: all(printed(library, "stopped") for library in programs))
-        wait_until(lambda: all(printed(library, "accepted") == printed(library, "ran") for library in programs))
+        for library in programs:
+            wait_for_backlog(library)
 
 
 def test_every_accepted_job_runs(shared_cluster: Cluster, router: int, tmp_path: Path) -> None:
