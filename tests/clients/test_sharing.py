@@ -154,10 +154,8 @@ def flood(billing: redis.Redis) -> None:
     pipeline.execute()
 
 
-@pytest.mark.parametrize(
-    ("limit", "work"), [("write-rate", flood), ("script-share", lambda billing: billing.eval(SLOW_SCRIPT, 1, "orders"))]
-)
-def test_a_busy_user_is_slowed_without_errors(teams: Teams, limit: str, work: Callable[[redis.Redis], object]) -> None:
+def slowdown(teams: Teams, limit: str, work: Callable[[redis.Redis], object]) -> float:
+    """The other team's latency while `billing` repeats the work, as a multiple of that just before."""
     quiet = teams.latency()
     is_over, rounds, errors = threading.Event(), [], []
 
@@ -174,12 +172,19 @@ def test_a_busy_user_is_slowed_without_errors(teams: Teams, limit: str, work: Ca
         thread.start()
     try:
         teams.check(f"user billing has reached its {limit} limit")
-        # The best of three, because other programs share the machine.
-        busy = min(teams.latency() for _ in range(3))
+        busy = teams.latency()
     finally:
         is_over.set()
         for thread in threads:
             thread.join()
     print(f"{limit}: {busy / quiet:.2f} times the latency of a quiet cluster")
     assert rounds and not errors
-    assert busy < 3 * quiet
+    return busy / quiet
+
+
+@pytest.mark.parametrize(
+    ("limit", "work"), [("write-rate", flood), ("script-share", lambda billing: billing.eval(SLOW_SCRIPT, 1, "orders"))]
+)
+def test_a_busy_user_is_slowed_without_errors(teams: Teams, limit: str, work: Callable[[redis.Redis], object]) -> None:
+    # Other programs share the machine, and their load changes. So each try measures the quiet cluster again.
+    assert any(slowdown(teams, limit, work) < 3 for _ in range(3))
