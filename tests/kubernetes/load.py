@@ -35,6 +35,7 @@ class Load:
         self.longest_wait = 0.0
         self.workers: list[subprocess.Popen[bytes]] = []
         self.stopped = threading.Event()
+        self.writing = {name: threading.Lock() for name in self.written}
         self.threads = [threading.Thread(target=self.write, args=(name,), daemon=True) for name in self.written]
         for thread in self.threads:
             thread.start()
@@ -47,34 +48,40 @@ class Load:
             self.workers.append(subprocess.Popen(command, stdout=log, stderr=log, env=environment))
 
     def stop_workers(self) -> None:
-        self.check()
-        for worker in self.workers:
-            worker.terminate()
-            worker.wait(60)
+        # RQ drops a job if the signal arrives just after the worker has taken it.
+        with self.writing["jobs"]:
+            self.check()
+            for worker in self.workers:
+                worker.terminate()
+                worker.wait(60)
         self.workers.clear()
 
     def write(self, name: str) -> None:
         client, password = None, None
         while self.written[name] < WRITES_MAX and not self.stopped.wait(0.5 if name == "jobs" else 0.2):
-            number, started = self.written[name], time.monotonic()
-            while True:
-                if client is None or password != self.password:
-                    password = self.password
-                    client = self.release.client(password=password)
-                try:
-                    if name == "jobs":
-                        rq.Queue(connection=client).enqueue(job, str(self.done), number, result_ttl=0)
-                    else:
-                        client.execute_command("XADD", name, "IDMP", "load", number, "*", "n", number)
-                    break
-                except redis.RedisError as error:
-                    is_broken = type(error) in (redis.ConnectionError, redis.TimeoutError)
-                    if not is_broken or time.monotonic() - started > OUTAGE_SECONDS_MAX:
-                        self.errors.append(f"{name}: {error!r}")
-                        return
-                    time.sleep(0.1)
-            self.written[name] += 1
+            with self.writing[name]:
+                number, started = self.written[name], time.monotonic()
+                while True:
+                    if client is None or password != self.password:
+                        password = self.password
+                        client = self.release.client(password=password)
+                    try:
+                        self.add(client, name, number)
+                        break
+                    except redis.RedisError as error:
+                        is_broken = type(error) in (redis.ConnectionError, redis.TimeoutError)
+                        if not is_broken or time.monotonic() - started > OUTAGE_SECONDS_MAX:
+                            self.errors.append(f"{name}: {error!r}")
+                            return
+                        time.sleep(0.1)
+                self.written[name] += 1
             self.longest_wait = max(self.longest_wait, time.monotonic() - started)
+
+    def add(self, client: redis.Redis, name: str, number: int) -> None:
+        if name == "jobs":
+            rq.Queue(connection=client).enqueue(job, str(self.done), number, result_ttl=0)
+        else:
+            client.execute_command("XADD", name, "IDMP", "load", number, "*", "n", number)
 
     def check_streams(self, release: Release, written: dict[str, int]) -> None:
         """Each acknowledged entry is there once, and in order."""
