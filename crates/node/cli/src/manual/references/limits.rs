@@ -23,7 +23,7 @@ pub(super) fn requests() -> String {
         ["a reply, or all that a transaction reads from one shard".into(), size(RANGE_BYTES_MAX)],
         ["a string together with its key".into(), size(STRING_BYTES_MAX)],
         ["the `MATCH` pattern of HSCAN, SSCAN or ZSCAN".into(), size(CHANNEL_BYTES_MAX)],
-        ["an entry of a stream, or a pub/sub message".into(), size(COMMAND_BYTES_MAX)],
+        ["a stream's entry or a message, with its key and 1 KiB of overhead".into(), size(COMMAND_BYTES_MAX)],
         ["the name of a channel, or a pattern of channels".into(), size(CHANNEL_BYTES_MAX)],
         ["the subscriptions of a connection".into(), count(SUBSCRIPTIONS_MAX as u64)],
         ["databases".into(), DATABASES.to_string()],
