@@ -77,18 +77,29 @@ fn a_stopping_node_delivers_the_elements_that_it_has_popped() {
     assert_eq!(run(producer, "LLEN jobs"), Reply::Integer(pushed - received));
 }
 
+/// Starts a router that has more time to stop than the nodes of `rivermark dev`, and returns its port.
+fn start_patient_router(cluster: &mut Cluster) -> u16 {
+    let port = cluster.start_router_with(|config| _ = config.insert("shutdown-ms-max".into(), 60_000.into()));
+    cluster.wait_until("the router serves", |_| !run(&mut connect(port), "DBSIZE").is_error());
+    port
+}
+
+fn connect(port: u16) -> Connection {
+    Connection::open(port).expect("it listens")
+}
+
 /// As Celery's worker does, which drops the job otherwise.
 #[test]
 fn a_worker_can_record_the_last_job_that_a_stopping_node_has_given_it() {
-    let cluster = Cluster::start(3, 1);
-    let (mut popping, mut recording) = (cluster.connect(1), cluster.connect(1));
+    let mut cluster = Cluster::start(1, 1);
+    let [mut popping, mut recording, mut operator] = [start_patient_router(&mut cluster); 3].map(connect);
     run(&mut recording, "RPUSH jobs a");
     let mut taken = 0;
     while let Ok(job) = popping.command(&["BRPOPLPUSH", "jobs", "jobs", "0"]) {
         assert_eq!(job.text().as_deref(), Some("a"));
         taken += 1;
         if taken == 10 {
-            cluster.signal(1, Signal::TERM);
+            operator.send(b"SHUTDOWN\r\n").expect("sent");
         }
     }
     assert_eq!(recording.command(&["HSET", "unacked", "a", "1"]).expect("a reply"), Reply::Integer(1));
@@ -114,4 +125,29 @@ fn a_stopping_node_waits_until_a_slow_worker_has_received_its_elements() {
         let _ = worker.send(b"PING\r\n");
     }
     assert_eq!(received, ELEMENTS);
+}
+
+#[test]
+fn a_stopping_node_waits_for_a_worker_that_reads_nothing_for_some_seconds() {
+    let mut cluster = Cluster::start(1, 1);
+    let [mut worker, mut operator] = [start_patient_router(&mut cluster); 2].map(connect);
+    let producer = &mut cluster.connect(0);
+    // The node's socket takes all of it, but the worker's does not.
+    let element = "x".repeat(1 << 20);
+    producer.command(&["RPUSH", "jobs", &element]).expect("a reply");
+    worker.send(b"BLPOP jobs 0\r\n").expect("sent");
+    cluster.wait_until("it is popped", |_| run(producer, "LLEN jobs") == Reply::Integer(0));
+    operator.send(b"SHUTDOWN\r\n").expect("sent");
+    std::thread::sleep(Duration::from_secs(4));
+    worker.send(b"PING\r\n").expect("sent");
+    assert_eq!(worker.reply().expect("the element").items()[1].text(), Some(element));
+}
+
+#[test]
+fn a_router_stops_although_it_has_nothing_to_save() {
+    let mut cluster = Cluster::start(1, 1);
+    let router = cluster.start_router();
+    let reply = connect(router).command(&["SHUTDOWN", "SAVE"]);
+    assert!(reply.is_err(), "a successful SHUTDOWN sends no reply: {reply:?}");
+    cluster.wait_until("the router is gone", |_| Connection::open(router).is_err());
 }

@@ -234,7 +234,7 @@ impl Connection {
         let socket = self.stream.finish();
         match self.pipeline.close_mode() {
             CloseMode::Linger => linger(socket).await,
-            CloseMode::Drain => wait_for_delivery(&*socket).await,
+            CloseMode::Drain => wait_for_delivery(&*socket, &self.node.lifetime.closing).await,
             CloseMode::No | CloseMode::Now => {}
         }
     }

@@ -71,7 +71,7 @@ pub fn execute_immediately(
             state.watches.clear();
             Frame::OK
         }
-        // Every node answers forevery key, so there is nothing to switch.
+        // Every node answers for every key, so there is nothing to switch.
         ConnectionCommand::ReadOnly | ConnectionCommand::ReadWrite | ConnectionCommand::Asking => Frame::OK,
         ConnectionCommand::Multi => return Err(ReplyError::MultiNested),
         ConnectionCommand::Watch(_) => return Err(ReplyError::WatchInsideMulti),

@@ -114,7 +114,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
     result.unwrap_or_else(Frame::Error).into()
 }
 
-/// Every node accepts writes forevery key, which is what clients want to know when they check the role.
+/// Every node accepts writes for every key, which is what clients want to know when they check the role.
 fn role(cluster: &ClusterHandle) -> Frame {
     let offset = Frame::Integer(cluster.applied_total().cast_signed());
     Frame::Array(vec![Frame::literal("master"), offset, Frame::Array(Vec::new())])
@@ -160,6 +160,7 @@ async fn shut_down(
     let Shutdown { save: kind, now, force } = shutdown;
     if kind == ShutdownSave::Yes
         && let Err(error) = save(saves, cluster).await
+        && error != ReplyError::NothingToSave
     {
         tracing::error!(%error, "could not save snapshots before SHUTDOWN");
         if !force {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::process::socket::Socket;
 
@@ -37,10 +38,15 @@ pub async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
 
 /// Waits until all replies have reached the client, or it has taken none for a while. Once the socket is closed, the client's next
 /// request would cause a reset. This needs no action of the client, so an idle connection closes at once.
-pub async fn wait_for_delivery(socket: &dyn Socket) {
+///
+/// A node that is `closing` waits for a stalled client too, because a reply may hold a popped job. The shutdown has its own deadline.
+pub async fn wait_for_delivery(socket: &dyn Socket, closing: &CancellationToken) {
     let mut undelivered = socket.undelivered_bytes();
     let mut deadline = Instant::now() + DELIVERY_STALL_MAX;
-    while undelivered > 0 && Instant::now() < deadline && !socket.is_closed_by_peer() {
+    while undelivered > 0 && !socket.is_closed_by_peer() {
+        if Instant::now() >= deadline && !closing.is_cancelled() {
+            return;
+        }
         sleep(DELIVERY_CHECK_INTERVAL).await;
         let before = std::mem::replace(&mut undelivered, socket.undelivered_bytes());
         if undelivered < before {

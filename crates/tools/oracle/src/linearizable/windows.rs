@@ -1,7 +1,7 @@
 //! Checks each read alone: what it must show, and what it cannot have shown.
 //!
 //! A read must show an entry in its range that was acknowledged before the read began, unless something can
-//! have removed the entry. The same goes forevery entry older than one that the read shows, whenever it was
+//! have removed the entry. The same goes for every entry older than one that the read shows, whenever it was
 //! added, because adds take effect in id order. This is how a gap in a `$` reader's entries is found. The
 //! check is sound for any history, with or without removals, but does not see contradictions between reads.
 
