@@ -47,6 +47,8 @@ pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> 
     let (mut rounds, mut failed) = (0, 0);
     let began = Instant::now();
     while began.elapsed() < duration {
+        // Rounds that a stall has delayed are not made up for, because the load must not exceed its rate.
+        let next_round_at = Instant::now() + ROUND_INTERVAL;
         if let Err(error) = round(rounds) {
             eprintln!("round {rounds} has failed: {error:#}");
             failed += 1;
@@ -64,7 +66,7 @@ pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> 
             }
             samples.push(sample);
         }
-        sleep((ROUND_INTERVAL * rounds as u32).saturating_sub(began.elapsed()));
+        sleep(next_round_at.saturating_duration_since(Instant::now()));
     }
     ensure!(failed * 100 <= rounds * FAILED_PERCENT_MAX, "{failed} of {rounds} rounds have failed");
     let mut growing = Vec::new();
