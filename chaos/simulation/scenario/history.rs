@@ -168,6 +168,10 @@ fn rot(
     let Some(&(file, frame)) = candidates.choose(&mut world.random) else { return };
     let disk = world.machines[machine].files();
     let path = file.path.clone();
+    // Shards share files by hard links, so this one may have been truncated as a file of another shard.
+    if disk.file_bytes(&path).is_some_and(|bytes| bytes.len() < file.bytes.len()) {
+        return;
+    }
     let blobs = hit((file, frame));
     let mut flip =
         |start: usize, end: usize| disk.flip_bit(&path, world.random.random_range(8 * start..8 * end) as u64);
