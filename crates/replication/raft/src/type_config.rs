@@ -59,6 +59,11 @@ pub(crate) type RpcError = openraft::errors::RPCError<TypeConfig>;
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Payload(pub(crate) Bytes);
 
+/// Zero for the log entries of the engine itself.
+pub(crate) fn payload_bytes(entry: &Entry) -> usize {
+    if let EntryPayload::Normal(payload) = &entry.payload { payload.0.len() } else { 0 }
+}
+
 impl fmt::Debug for Payload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.0.len())

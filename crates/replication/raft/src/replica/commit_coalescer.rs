@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use futures_util::stream::{self, Fuse};
 use futures_util::{Stream, StreamExt};
-use openraft::EntryPayload;
 use openraft::rt::WatchReceiver;
 use tokio::time::{Instant, Sleep};
 
 use crate::runtime::watch;
-use crate::type_config::{AppendRequest, Entry, LogId};
+use crate::type_config::{AppendRequest, LogId, payload_bytes};
 
 /// How long a commit may be held back.
 const HOLD_MAX: Duration = Duration::from_millis(20);
@@ -56,10 +55,6 @@ impl HeldCommit {
         *self = Self { told: notification.leader_commit, ..Self::default() };
         Some(notification)
     }
-}
-
-fn payload_bytes(entry: &Entry) -> usize {
-    if let EntryPayload::Normal(payload) = &entry.payload { payload.0.len() } else { 0 }
 }
 
 /// Holds back the commit indexes in the append requests of one stream. `log_end` is the index of the leader's last log entry.
@@ -134,7 +129,10 @@ mod tests {
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
+    use openraft::EntryPayload;
+
     use super::*;
+    use crate::type_config::Entry;
     use crate::type_config::{LeaderId, Payload, Vote};
 
     /// Everything before its entries is committed.

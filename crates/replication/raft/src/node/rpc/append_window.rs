@@ -6,11 +6,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::type_config::AppendRequest;
+use crate::type_config::{AppendRequest, payload_bytes};
 
 /// What one sync can cover. With 10 ms for each, that allows more than a gigabyte per second.
 const WINDOW_BYTES: usize = 16 << 20;
@@ -28,7 +27,7 @@ impl AppendWindow {
 
     /// Waits until the append fits. One that is larger than the window waits until all others are answered.
     pub(super) async fn admit(self: Arc<Self>, request: AppendRequest) -> AppendRequest {
-        let bytes = payload_bytes(&request).min(WINDOW_BYTES) as u32;
+        let bytes = request.entries.iter().map(payload_bytes).sum::<usize>().min(WINDOW_BYTES) as u32;
         let permit = Arc::clone(&self.free_bytes).acquire_many_owned(bytes).await;
         self.taken.lock().push_back(permit.expect("the semaphore is never closed"));
         request
@@ -40,17 +39,10 @@ impl AppendWindow {
     }
 }
 
-fn payload_bytes(request: &AppendRequest) -> usize {
-    let lengths = request.entries.iter().map(|entry| match &entry.payload {
-        EntryPayload::Normal(payload) => payload.0.len(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-    });
-    lengths.sum()
-}
-
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use openraft::EntryPayload;
 
     use super::*;
     use crate::type_config::{Entry, LeaderId, LogId, Payload, Vote};
