@@ -392,7 +392,8 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     (
         "shutdown",
         "Like SIGTERM: the node transfers leadership, completes the requests in flight and exits. NOW \
-         does not wait for the transfer. ABORT is refused once the shutdown has begun.",
+         waits neither for the transfer nor for workers to record their jobs. ABORT is refused once the \
+         shutdown has begun.",
     ),
     ("slaveof", "Like REPLICAOF."),
     (
