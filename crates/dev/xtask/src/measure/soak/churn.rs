@@ -28,6 +28,8 @@ const TAGS: u64 = 8;
 const EXPIRING_KEYS_PER_ROUND: u64 = 30;
 /// What a process may gain in the second half of the run. The allocator alone makes it vary by a few MiB.
 const GROWTH_PERCENT_MAX: u64 = 5;
+/// What any process may gain. The archiver has about 8 MiB, and its samples differ by 2.
+const GROWTH_KIB_TOLERATED: u64 = 1024;
 /// A run in which more rounds fail has not put its load on the cluster.
 const FAILED_PERCENT_MAX: u64 = 1;
 
@@ -77,7 +79,7 @@ pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> 
             middle as f64 / 1024.0,
             end as f64 / 1024.0
         );
-        if end * 100 > middle * (100 + GROWTH_PERCENT_MAX) {
+        if has_grown(middle, end) {
             growing.push(name);
         }
     }
@@ -185,9 +187,21 @@ fn middle_and_end(samples: &[u64]) -> (u64, u64) {
     (median_of_sixth(3), median_of_sixth(5))
 }
 
+fn has_grown(middle_kib: u64, end_kib: u64) -> bool {
+    end_kib > middle_kib + (middle_kib * GROWTH_PERCENT_MAX / 100).max(GROWTH_KIB_TOLERATED)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_process_may_gain_a_twentieth_and_a_small_one_a_mebibyte() {
+        assert!(!has_grown(80_000, 84_000));
+        assert!(has_grown(80_000, 84_001));
+        assert!(!has_grown(8_000, 9_024));
+        assert!(has_grown(8_000, 9_025));
+    }
 
     #[test]
     fn steady_growth_shows_but_early_growth_and_spikes_do_not() {
