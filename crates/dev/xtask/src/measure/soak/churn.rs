@@ -26,8 +26,8 @@ const SAMPLES_PER_LINE: usize = 36;
 /// The keys of a round share one of so many hash tags, so that a round takes few commits.
 const TAGS: u64 = 8;
 const EXPIRING_KEYS_PER_ROUND: u64 = 30;
-/// What a process may gain in the second half of the run. The allocator alone makes it vary by a few MiB.
-const GROWTH_PERCENT_MAX: u64 = 5;
+/// What a process may gain from the third quarter of the run to the last. The allocator alone makes it vary by a few MiB.
+const GROWTH_PERCENT_MAX: u64 = 3;
 /// What any process may gain. The archiver has about 8 MiB, and its samples differ by 2.
 const GROWTH_KIB_TOLERATED: u64 = 1024;
 /// A run in which more rounds fail has not put its load on the cluster.
@@ -75,7 +75,7 @@ pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> 
     for (index, name) in ["node 1", "node 2", "node 3", "the archiver"].into_iter().enumerate() {
         let (middle, end) = middle_and_end(&samples.iter().map(|sample| sample[index]).collect::<Vec<_>>());
         println!(
-            "{name}: {:.1} MiB after half of the run, and {:.1} MiB at its end",
+            "{name}: {:.1} MiB in the third quarter of the run, and {:.1} MiB in the last",
             middle as f64 / 1024.0,
             end as f64 / 1024.0
         );
@@ -177,14 +177,17 @@ fn scrape(port: u16) -> Result<()> {
     Ok(())
 }
 
-/// The medians of the fourth and of the last sixth, so that a snapshot that is being written does not count.
+/// The medians of the third and of the last quarter, so that a snapshot that is being written does not count.
+///
+/// Under this load, sled fills and frees a buffer of 8 MiB about every 20 minutes. The median of a shorter time would depend on
+/// where in that cycle it falls.
 fn middle_and_end(samples: &[u64]) -> (u64, u64) {
-    let median_of_sixth = |sixth: usize| {
-        let mut part = samples[samples.len() * sixth / 6..samples.len() * (sixth + 1) / 6].to_vec();
+    let median_of_quarter = |quarter: usize| {
+        let mut part = samples[samples.len() * quarter / 4..samples.len() * (quarter + 1) / 4].to_vec();
         part.sort_unstable();
         part.get(part.len() / 2).copied().unwrap_or_default()
     };
-    (median_of_sixth(3), median_of_sixth(5))
+    (median_of_quarter(2), median_of_quarter(3))
 }
 
 fn has_grown(middle_kib: u64, end_kib: u64) -> bool {
@@ -196,17 +199,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_process_may_gain_a_twentieth_and_a_small_one_a_mebibyte() {
-        assert!(!has_grown(80_000, 84_000));
-        assert!(has_grown(80_000, 84_001));
+    fn a_large_process_may_gain_three_percent_and_a_small_one_a_mebibyte() {
+        assert!(!has_grown(80_000, 82_400));
+        assert!(has_grown(80_000, 82_401));
         assert!(!has_grown(8_000, 9_024));
         assert!(has_grown(8_000, 9_025));
     }
 
     #[test]
     fn steady_growth_shows_but_early_growth_and_spikes_do_not() {
-        assert_eq!(middle_and_end(&Vec::from_iter(0..60)), (35, 55));
+        assert_eq!(middle_and_end(&Vec::from_iter(0..60)), (37, 52));
         let levelled = (0..60).map(|at| if at == 57 { 900 } else { at.min(25) });
         assert_eq!(middle_and_end(&Vec::from_iter(levelled)), (25, 25));
+    }
+
+    #[test]
+    fn a_cycle_of_twenty_minutes_is_no_growth_but_a_leak_beside_it_is() {
+        let grows = |first_minute: u64, leak_kib: u64| {
+            let kib = |minute: u64| 76_000 + (first_minute + minute) % 20 * 8192 / 20 + minute * leak_kib;
+            let (middle, end) = middle_and_end(&Vec::from_iter((0..90).map(kib)));
+            has_grown(middle, end)
+        };
+        for first_minute in 0..20 {
+            assert!(!grows(first_minute, 0), "{first_minute}");
+            assert!(grows(first_minute, 300), "{first_minute}");
+        }
     }
 }
