@@ -105,6 +105,44 @@ fn a_worker_can_record_the_last_job_that_a_stopping_node_has_given_it() {
     assert_eq!(recording.command(&["HSET", "unacked", "a", "1"]).expect("a reply"), Reply::Integer(1));
 }
 
+/// Such a pop shares a commit with the write before it.
+#[test]
+fn a_worker_can_record_the_last_job_that_it_has_popped_in_a_pipeline() {
+    let mut cluster = Cluster::start(1, 1);
+    let [mut popping, mut recording, mut operator] = [start_patient_router(&mut cluster); 3].map(connect);
+    let mut push_and_pop = || {
+        popping.send(b"RPUSH jobs a\r\nBRPOP jobs 0\r\n")?;
+        popping.reply()?;
+        popping.reply()
+    };
+    let mut taken = 0;
+    while let Ok(job) = push_and_pop() {
+        assert_eq!(job.items()[1].text().as_deref(), Some("a"));
+        taken += 1;
+        if taken == 10 {
+            operator.send(b"SHUTDOWN\r\n").expect("sent");
+        }
+    }
+    assert_eq!(recording.command(&["HSET", "unacked", "a", "1"]).expect("a reply"), Reply::Integer(1));
+}
+
+/// Otherwise a slow transfer would use up the time in which workers record their jobs.
+#[test]
+fn a_stopping_node_ends_blocking_pops_while_it_transfers_leadership() {
+    let cluster = Cluster::start_with(2, 2, "shutdown-ms-max = 60000");
+    cluster.wait_until_balanced();
+    let [mut popping, mut other] = [0; 2].map(|node| cluster.connect(node));
+    popping.send(b"BRPOP jobs 0\r\n").expect("sent");
+    cluster.wait_until("it is blocked", |it| it.metric(0, "rivermark_connections_blocked") == 1.0);
+    cluster.signal(1, Signal::STOP);
+    cluster.signal(0, Signal::TERM);
+    assert_eq!(popping.reply().expect_err("no reply").kind(), ErrorKind::UnexpectedEof);
+    std::thread::sleep(Duration::from_millis(100));
+    let reply = other.command(&["PING"]);
+    cluster.signal(1, Signal::CONT);
+    assert_eq!(reply.expect("the node still serves").text().as_deref(), Some("PONG"));
+}
+
 #[test]
 fn a_stopping_node_waits_until_a_slow_worker_has_received_its_elements() {
     const ELEMENTS: i64 = 20;

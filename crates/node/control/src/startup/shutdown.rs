@@ -1,9 +1,10 @@
-//! Stops a node in the order that disturbs clients least: it stops accepting connections, transfers leadership, ends
-//! blocking pops, completes the requests in flight, and then stops the replicas and the log.
+//! Stops a node in the order that disturbs clients least: it stops accepting connections, ends blocking pops while it
+//! transfers leadership, completes the requests in flight, and then stops the replicas and the log.
 
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use futures_util::future::join;
 use rivermark_server::process::shutdown_request::LeadershipTransfer;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -75,12 +76,21 @@ pub async fn stop(running: Running, transfer: LeadershipTransfer) {
     // Requests that came by signal are recorded too, because SHUTDOWN ABORT checks for them.
     node.lifetime.shutdown.request(transfer);
     node.lifetime.closing.cancel();
-    if transfer == LeadershipTransfer::Wait && !node.cluster.raft.transfer_all_leadership(5 * tenth).await {
-        tracing::warn!(target: LOG_TARGET, "shutdown timed out transferring the leadership of some shards");
-    }
     if transfer == LeadershipTransfer::Wait {
+        let (drained, is_transferred) = join(
+            timeout_at(began + 5 * tenth, node.lifetime.pops.drain()),
+            node.cluster.raft.transfer_all_leadership(5 * tenth),
+        )
+        .await;
+        if !is_transferred {
+            tracing::warn!(target: LOG_TARGET, "shutdown timed out transferring the leadership of some shards");
+        }
         // A pop that takes longer is still delivered below.
-        let _ = timeout_at(began + 5 * tenth, node.lifetime.pops.drain()).await;
+        if drained.is_err() {
+            tracing::warn!(target: LOG_TARGET,
+                "shutdown timed out waiting for blocking pops; a worker may be unable to record its last job on this node"
+            );
+        }
     }
     node.lifetime.stopping.cancel();
     connections.close();

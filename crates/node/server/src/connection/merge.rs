@@ -76,7 +76,8 @@ pub fn first_attempt(
             Some((sole_owner(&command, &request.topology)?, command))
         }
         Next::Exclusive(Task::Pop(write, ..))
-            if !node.shards.local_waiters.has_waiter_for(&pop_wait(write)) =>
+            if !node.lifetime.pops.draining.is_cancelled()
+                && !node.shards.local_waiters.has_waiter_for(&pop_wait(write)) =>
         {
             Some((owner_of(write.keys(), &request.topology)?, Command::MultiKey(write.clone())))
         }

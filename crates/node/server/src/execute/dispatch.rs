@@ -274,7 +274,9 @@ fn plan(
             }
         }
         Parsed::ReadGroup(read) => Next::Exclusive(Task::ReadGroup(read, permit())),
-        Parsed::Pop(write, block) => Next::Exclusive(Task::Pop(write, block, permit())),
+        Parsed::Pop(write, block) => {
+            Next::Exclusive(Task::Pop(write, block, permit(), node.lifetime.pops.begin()))
+        }
         Parsed::Script(request) => {
             let pending = scripts::pending(node, state, client, *request);
             match scripts::known(node, topology, &pending.request.code)? {

@@ -144,17 +144,16 @@ pub async fn perform(
                 Box::pin(blocking::read_group(shards, reader(permit), read, first_attempt)).await,
             );
         }
-        Task::Pop(write, block, permit) => {
+        Task::Pop(write, block, permit, running) => {
             let pops = &node.lifetime.pops;
             // A first attempt may have taken a job, which must be delivered.
             if pops.draining.is_cancelled() && first_attempt.is_none() {
                 return TaskResult::Abandoned;
             }
             let reader = Reader { stopping: &pops.draining, ..reader(permit) };
-            let pop = Box::pin(blocking::pop(shards, reader, write, block, first_attempt));
-            return unless_gone(
-                pops.track(pop, |answer| answer.as_ref().is_some_and(blocking::has_job)).await,
-            );
+            let answer = Box::pin(blocking::pop(shards, reader, write, block, first_attempt)).await;
+            pops.finish(running, answer.as_ref().is_some_and(blocking::has_job));
+            return unless_gone(answer);
         }
         Task::FindScript(pending) => answer(
             Box::pin(async { scripts::propose(&node.shards, scripts::resolve(node, *pending).await?).await })

@@ -21,6 +21,7 @@ use rivermark_types::{ShardId, StreamKey};
 use crate::clients::access::Permit;
 use crate::cluster::reply::{Answer, Shape};
 use crate::execute::queue::close_wait::Marker;
+use crate::process::pop_drain::RunningPop;
 use crate::telemetry::slow_log::SlowLogArgs;
 
 /// The context needed to write a request's reply and record its statistics.
@@ -98,8 +99,8 @@ pub enum Task {
     Read(BlockingRead, Permit),
     /// XREADGROUP with BLOCK, in slices, on several shards, or while others wait for the same entries.
     ReadGroup(BlockingReadGroup, Permit),
-    /// A blocking pop.
-    Pop(Box<MultiKeyWrite>, Block, Permit),
+    /// A blocking pop. A stopping node waits for it from now on, because its first attempt may precede the task.
+    Pop(Box<MultiKeyWrite>, Block, Permit, RunningPop),
     /// A script whose code this node does not have yet. The task gets the code, and then proposes the script.
     FindScript(Box<PendingScript>),
     /// A script that declares no keys, or keys of several shards.
