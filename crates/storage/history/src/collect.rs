@@ -217,6 +217,11 @@ impl Collector {
         // Removing comes first, because it makes room for the rest.
         let (dead, partly_live): (Vec<_>, Vec<_>) =
             touched.into_iter().partition(|key| self.marks.get(key).is_some_and(Liveness::is_empty));
+        for key in dead.iter().take_while(|_| goes_on()) {
+            if let Some(file) = history.files().get(key).cloned() {
+                history.evict(&file, |_| false);
+            }
+        }
         history.retire(dead);
         history.remove_retired()?;
         for key in partly_live.iter().take_while(|_| goes_on()) {

@@ -372,6 +372,21 @@ impl ShardHistory {
         }
     }
 
+    /// Evicts the table of a file that is being retired, and its blobs except those at the positions that are live. Otherwise a
+    /// node whose streams are trimmed would fill its whole cache with dead blobs.
+    ///
+    /// A table that cannot be read is no damage, because the file is no longer needed.
+    pub(crate) fn evict(&self, file: &HistoryFile, is_live: impl Fn(usize) -> bool) {
+        let Ok(open) = self.open(file) else { return };
+        for number in 0..open.footer.pages() {
+            self.shared.cache.remove(&Key::Page(file.number, number));
+            let Ok(page) = open.page(number) else { continue };
+            for (_, entry) in page.entries().filter(|(position, _)| !is_live(*position)) {
+                self.shared.cache.remove(&Key::Blob(self.shard, entry.blob));
+            }
+        }
+    }
+
     /// A blob from the cache or from a file; `None` if no file has an intact copy.
     pub fn read(&self, blob: BlobRef) -> Option<Bytes> {
         self.cached(blob).or_else(|| {
@@ -594,8 +609,11 @@ impl ShardHistory {
         files: &[Arc<HistoryFile>],
         is_live: impl Fn(usize) -> bool,
     ) -> Result<(), StoreError> {
-        if self.copy_entries(files, is_live)? {
+        if self.copy_entries(files, &is_live)? {
             self.retire(files.iter().map(|file| file.key()));
+            for file in files {
+                self.evict(file, &is_live);
+            }
         }
         Ok(())
     }

@@ -227,6 +227,20 @@ fn the_cache_repairs_a_file_if_it_has_the_last_copy() {
 }
 
 #[test]
+fn blobs_leave_the_cache_when_a_collection_removes_them_from_the_disk() {
+    let (store, shard) = open(&SimulatedFileSystem::new(), OPTIONS);
+    store.set_cache_bytes(1 << 20);
+    write(&shard, 1..300).expect("written");
+    assert_eq!(readable(&shard, 1..300).len(), 299);
+    // Some files are removed, and the others are rewritten.
+    let live = BTreeSet::from_iter((150..300).step_by(10));
+    collect_at(&shard, write_sections(&shard, &live).expect("written"), Threshold::Any).expect("collected");
+    assert_eq!(BTreeSet::from_iter((1..300).filter(|id| shard.cached(name(*id)).is_some())), live);
+    collect(&shard, &Roots { last_id: BlobId::new(SECTIONS + 3), ..Roots::default() }).expect("collected");
+    assert_eq!(store.cached_bytes(), 0, "the pages of tables leave too");
+}
+
+#[test]
 fn the_strictest_collection_leaves_no_byte_of_a_dead_blob() {
     let fs = SimulatedFileSystem::new();
     let peer_fs = SimulatedFileSystem::new();
