@@ -31,6 +31,9 @@ pub struct SoakArguments {
     /// The duration of --churn. Caches are still filling in the first half hour.
     #[arg(long, default_value_t = 90, requires = "churn", value_parser = clap::value_parser!(u64).range(1..=10_080))]
     minutes: u64,
+    /// The most rounds a second of --churn. A higher rate shows a slow leak sooner.
+    #[arg(long, default_value_t = 10, requires = "churn", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rate: u32,
     /// The program to run, instead of a new release build.
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -51,7 +54,8 @@ pub fn run(arguments: &SoakArguments) -> Result<()> {
     let data = target_directory().join("soak-data");
     remove_directory(&data)?;
     if arguments.churn {
-        return churn::run(&binary, &data, Duration::from_secs(arguments.minutes * 60));
+        let round_interval = Duration::from_secs(1) / arguments.rate;
+        return churn::run(&binary, &data, Duration::from_secs(arguments.minutes * 60), round_interval);
     }
     let cluster = start_rivermark(&binary, &data, 3, 3)?;
     let mut connection = BufReader::new(TcpStream::connect(("127.0.0.1", RIVERMARK_PORT))?);

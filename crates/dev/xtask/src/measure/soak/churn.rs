@@ -18,9 +18,8 @@ const PORT: u16 = 1_579;
 const HTTP_PORT: u16 = PORT + 2000;
 const RPC_PORT: u16 = PORT + 10_000;
 const NODES: u16 = 3;
-/// What these settings bound must be full long before the run ends.
-const SETTINGS: &str = "snapshot-log-mib = 2\nhistory-memory = '16mb'\nio-threads = 1\n";
-const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+/// The log must be purged many times before the run ends.
+const SETTINGS: &str = "snapshot-log-mib = 2\nio-threads = 1\n";
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SAMPLES_PER_LINE: usize = 36;
 /// The keys of a round share one of so many hash tags, so that a round takes few commits.
@@ -33,7 +32,7 @@ const GROWTH_KIB_TOLERATED: u64 = 1024;
 /// A run in which more rounds fail has not put its load on the cluster.
 const FAILED_PERCENT_MAX: u64 = 1;
 
-pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> {
+pub(super) fn run(binary: &Path, data: &Path, duration: Duration, round_interval: Duration) -> Result<()> {
     let nodes = start_nodes(binary, data)?;
     let mut follow = Command::new(binary);
     follow
@@ -50,7 +49,7 @@ pub(super) fn run(binary: &Path, data: &Path, duration: Duration) -> Result<()> 
     let began = Instant::now();
     while began.elapsed() < duration {
         // Rounds that a stall has delayed are not made up for, because the load must not exceed its rate.
-        let next_round_at = Instant::now() + ROUND_INTERVAL;
+        let next_round_at = Instant::now() + round_interval;
         if let Err(error) = round(rounds) {
             eprintln!("round {rounds} has failed: {error:#}");
             failed += 1;
