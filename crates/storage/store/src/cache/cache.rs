@@ -69,6 +69,17 @@ impl Cache {
     /// # Errors
     /// Another process has the cache open, or not even an empty cache can be created.
     pub fn open(directory: &Path) -> Result<Self, CacheError> {
+        // sled frees a thread's garbage only when that thread uses it again, or ends. Opening leaves a write buffer of 8 MiB there.
+        std::thread::scope(|scope| {
+            let opening = std::thread::Builder::new()
+                .name("cache-open".to_owned())
+                .spawn_scoped(scope, || Self::open_on_this_thread(directory))
+                .map_err(StorageError::at("start the thread that opens", directory))?;
+            opening.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+
+    fn open_on_this_thread(directory: &Path) -> Result<Self, CacheError> {
         std::fs::create_dir_all(directory).map_err(StorageError::at("create directory", directory))?;
         let mut marker = MarkerFile::open(directory)?;
         let found = marker.read()?;

@@ -178,7 +178,7 @@ fn scrape(port: u16) -> Result<()> {
 
 /// The medians of the third and of the last quarter, so that a snapshot that is being written does not count.
 ///
-/// Under this load, sled fills and frees a buffer of 8 MiB about every 20 minutes. The median of a shorter time would depend on
+/// Under this load, sled fills and frees a buffer of 8 MiB every 15 to 20 minutes. The median of a shorter time would depend on
 /// where in that cycle it falls.
 fn middle_and_end(samples: &[u64]) -> (u64, u64) {
     let median_of_quarter = |quarter: usize| {
