@@ -105,6 +105,22 @@ fn a_worker_can_record_the_last_job_that_a_stopping_node_has_given_it() {
     assert_eq!(recording.command(&["HSET", "unacked", "a", "1"]).expect("a reply"), Reply::Integer(1));
 }
 
+/// Celery's worker reads its job only once an earlier command is answered, which may wait for an election.
+#[test]
+fn a_stopping_node_serves_a_worker_until_it_comes_back_for_another_job() {
+    let mut cluster = Cluster::start(1, 1);
+    let [mut popping, mut recording, mut operator] = [start_patient_router(&mut cluster); 3].map(connect);
+    run(&mut recording, "RPUSH jobs a");
+    assert_eq!(run(&mut popping, "BRPOP jobs 0").items().len(), 2);
+    operator.send(b"SHUTDOWN\r\n").expect("sent");
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(recording.command(&["HSET", "unacked", "a", "1"]).expect("a reply"), Reply::Integer(1));
+    let came_back_at = Instant::now();
+    assert!(popping.command(&["BRPOP", "jobs", "0"]).is_err());
+    cluster.wait_until("the router is gone", |_| recording.command(&["PING"]).is_err());
+    assert!(came_back_at.elapsed() < Duration::from_secs(15), "the router has waited for its deadline");
+}
+
 /// Such a pop shares a commit with the write before it.
 #[test]
 fn a_worker_can_record_the_last_job_that_it_has_popped_in_a_pipeline() {
@@ -175,7 +191,8 @@ fn a_stopping_node_waits_for_a_worker_that_reads_nothing_for_some_seconds() {
     producer.command(&["RPUSH", "jobs", &element]).expect("a reply");
     worker.send(b"BLPOP jobs 0\r\n").expect("sent");
     cluster.wait_until("it is popped", |_| run(producer, "LLEN jobs") == Reply::Integer(0));
-    operator.send(b"SHUTDOWN\r\n").expect("sent");
+    // Without NOW, the node would keep the connection open for the worker's next request.
+    operator.send(b"SHUTDOWN NOW\r\n").expect("sent");
     std::thread::sleep(Duration::from_secs(4));
     worker.send(b"PING\r\n").expect("sent");
     assert_eq!(worker.reply().expect("the element").items()[1].text(), Some(element));

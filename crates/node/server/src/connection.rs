@@ -830,6 +830,7 @@ impl Connection {
                 Ok(0) => return Ok(self.input_closed()),
                 Ok(read) => {
                     self.count_input(read);
+                    self.state.delivered_job = None;
                     self.last_read_bytes = read;
                     wanted = READ_BYTES_MAX;
                     // If there is more after all, the socket is still readable.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use futures_util::future::join;
+use rivermark_server::process::pop_drain::PopDrain;
 use rivermark_server::process::shutdown_request::LeadershipTransfer;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -77,19 +78,10 @@ pub async fn stop(running: Running, transfer: LeadershipTransfer) {
     node.lifetime.shutdown.request(transfer);
     node.lifetime.closing.cancel();
     if transfer == LeadershipTransfer::Wait {
-        let (drained, is_transferred) = join(
-            timeout_at(began + 5 * tenth, node.lifetime.pops.drain()),
-            node.cluster.raft.transfer_all_leadership(5 * tenth),
-        )
-        .await;
+        let drain = drain_pops(&node.lifetime.pops, began, 5 * tenth);
+        let ((), is_transferred) = join(drain, node.cluster.raft.transfer_all_leadership(5 * tenth)).await;
         if !is_transferred {
             tracing::warn!(target: LOG_TARGET, "shutdown timed out transferring the leadership of some shards");
-        }
-        // A pop that takes longer is still delivered below.
-        if drained.is_err() {
-            tracing::warn!(target: LOG_TARGET,
-                "shutdown timed out waiting for blocking pops; a worker may be unable to record its last job on this node"
-            );
         }
     }
     node.lifetime.stopping.cancel();
@@ -111,4 +103,14 @@ pub async fn stop(running: Running, transfer: LeadershipTransfer) {
     }
     drop(data_lock);
     tracing::info!(target: LOG_TARGET, "stopped");
+}
+
+async fn drain_pops(pops: &PopDrain, began: Instant, limit: Duration) {
+    // A pop that takes longer is still delivered before its connection closes.
+    if timeout_at(began + limit, pops.end_pops()).await.is_err() {
+        tracing::warn!(target: LOG_TARGET, "shutdown timed out waiting for blocking pops to end");
+        return;
+    }
+    // A worker that stays silent is usually just running its job.
+    let _ = timeout_at(began + limit, pops.wait_for_workers(limit)).await;
 }

@@ -13,6 +13,7 @@ use crate::clients::consumers::Consumers;
 use crate::clients::monitors::MonitorHandle;
 use crate::clients::pubsub::Subscriptions;
 use crate::clients::sentinel::EventCursor;
+use crate::process::pop_drain::DeliveredJob;
 
 #[derive(Debug)]
 pub struct ConnectionState {
@@ -37,6 +38,8 @@ pub struct ConnectionState {
     pub subscriber: Option<Box<Subscriber>>,
     /// Set once the connection has read for a group.
     pub consumers: Option<Box<Consumers>>,
+    /// Set from a blocking pop that has taken an element until the client sends more.
+    pub delivered_job: Option<DeliveredJob>,
     /// Whether the last command was a CLIENT CACHING YES, which is always refused.
     pub asked_to_cache: bool,
     /// CLIENT REPLY.
@@ -116,6 +119,7 @@ impl ConnectionState {
             monitor: None,
             subscriber: None,
             consumers: None,
+            delivered_job: None,
             asked_to_cache: false,
             replies: Replies::On,
             quit: false,

@@ -22,11 +22,14 @@ use crate::execute::pubsub;
 use crate::execute::task::{QueuedUnsubscribe, ReplyContext, Task};
 use crate::execute::{encode, moves, node_command, scan, transaction};
 use crate::node::Node;
+use crate::process::pop_drain::DeliveredJob;
 use crate::telemetry::Telemetry;
 
 #[derive(Debug)]
 pub enum TaskResult {
     Answer(Answer),
+    /// A blocking pop has taken an element.
+    Job(Answer, DeliveredJob),
     /// WATCH: the reply is `+OK`, and the connection state stores these versions.
     Watched(Vec<(StreamKey, u64)>),
     /// The client of a blocking read is gone, or the node is stopping. There is no reply, and nothing behind the read may run.
@@ -75,6 +78,10 @@ impl FinishedTask {
     ) {
         let answer = match self.answer {
             TaskResult::Answer(answer) => answer,
+            TaskResult::Job(answer, job) => {
+                state.delivered_job = Some(job);
+                answer
+            }
             TaskResult::Abandoned => return,
             TaskResult::Watched(watches) => {
                 add_watches(&mut state.watches, watches);
@@ -152,8 +159,10 @@ pub async fn perform(
             }
             let reader = Reader { stopping: &pops.draining, ..reader(permit) };
             let answer = Box::pin(blocking::pop(shards, reader, write, block, first_attempt)).await;
-            pops.finish(running, answer.as_ref().is_some_and(blocking::has_job));
-            return unless_gone(answer);
+            return match answer {
+                Some(answer) if blocking::has_job(&answer) => TaskResult::Job(answer, pops.deliver(running)),
+                answer => unless_gone(answer),
+            };
         }
         Task::FindScript(pending) => answer(
             Box::pin(async { scripts::propose(&node.shards, scripts::resolve(node, *pending).await?).await })
