@@ -1,7 +1,7 @@
 # Builds the image from source, for the architecture of the engine. `docker compose build` uses it, as does
 #   docker build -f deploy/Dockerfile -t rivermark .
 # Without a registry, `cargo xtask image` makes the image from a binary that was built on this machine.
-ARG RUST_IMAGE=rust:1.95-bookworm
+ARG RUST_IMAGE=rust:1.100-bookworm
 
 # The workspace without our code. The engine compiles the dependencies again only if this changes.
 # A cache mount would need BuildKit, which not every engine has.

@@ -233,7 +233,7 @@ fn ten_thousand_connections_are_served_and_one_more_is_refused() {
     }
     let resident = resident_mib(cluster.pid(0));
     assert!(resident < 600, "10,000 connections cost {resident} MiB");
-    connections.truncate(0);
+    connections.clear();
     sleep(Duration::from_secs(1));
     still_serves(&cluster);
 }

@@ -74,9 +74,9 @@ fn is_same(reply: &Reply, expected: &Value) -> bool {
 /// Returns a recorded reply as it reads more than a day later, when XINFO counts none of its idempotent ids.
 fn aged(recorded: &Value) -> Value {
     let mut aged = recorded.clone();
-    for pair in aged.as_array_mut().into_iter().flat_map(|items| items.chunks_exact_mut(2)) {
-        if pair[0]["bytes"] == "pids-tracked" || pair[0]["bytes"] == "iids-tracked" {
-            pair[1] = 0.into();
+    for [name, value] in aged.as_array_mut().into_iter().flat_map(|items| items.as_chunks_mut().0) {
+        if name["bytes"] == "pids-tracked" || name["bytes"] == "iids-tracked" {
+            *value = 0.into();
         }
     }
     aged

@@ -116,9 +116,8 @@ fn entries(kind: MapKind, reply: &Reply, resp3: bool) -> Option<Vec<(Reply, Repl
         (Reply::Map(pairs), _) => resp3.then(|| pairs.clone()),
         (Reply::Array(_), _) if resp3 => None,
         (Reply::Array(items), MapKind::Flat) => {
-            let pairs = items.chunks_exact(2);
-            let whole = pairs.remainder().is_empty();
-            whole.then(|| pairs.map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+            let (pairs, rest) = items.as_chunks();
+            rest.is_empty().then(|| pairs.iter().map(|[key, value]| (key.clone(), value.clone())).collect())
         }
         (Reply::Array(items), MapKind::Pairs) => items
             .iter()

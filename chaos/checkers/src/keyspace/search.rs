@@ -108,8 +108,9 @@ impl Search<'_> {
         let step = &self.steps[index];
         let first = step.siblings.trailing_zeros() as usize;
         if index == first {
-            for later in first + 1..first + step.siblings.count_ones() as usize {
-                state.outbox.entry((step.shard, self.steps[later].shard)).or_default().push(later);
+            let end = first + step.siblings.count_ones() as usize;
+            for (later, sibling) in self.steps[..end].iter().enumerate().skip(first + 1) {
+                state.outbox.entry((step.shard, sibling.shard)).or_default().push(later);
             }
             return true;
         }

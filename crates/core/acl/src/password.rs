@@ -15,8 +15,8 @@ pub fn parse_hash(text: &[u8]) -> Option<PasswordHash> {
     if text.len() != 2 * bytes.len() {
         return None;
     }
-    for (byte, digits) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-        *byte = digit(digits[0])? << 4 | digit(digits[1])?;
+    for (byte, &[high, low]) in bytes.iter_mut().zip(text.as_chunks().0) {
+        *byte = digit(high)? << 4 | digit(low)?;
     }
     Some(PasswordHash(bytes))
 }

@@ -126,7 +126,7 @@ impl KillSwitch {
     /// Returns whether the script was killed or cancelled.
     pub fn end_script(&self) -> bool {
         let before =
-            self.0.fetch_update(SeqCst, SeqCst, |state| (state != Self::CANCELLED).then_some(Self::IDLE));
+            self.0.try_update(SeqCst, SeqCst, |state| (state != Self::CANCELLED).then_some(Self::IDLE));
         before != Ok(Self::RUNNING)
     }
 }

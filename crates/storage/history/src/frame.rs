@@ -35,7 +35,8 @@ impl Frame {
 
     /// The name and the length of each blob.
     pub fn labels(&self) -> impl Iterator<Item = (BlobRef, u32)> + '_ {
-        self.0[HEADER_BYTES..self.body_offset()].chunks_exact(LABEL_BYTES).map(|mut label| {
+        self.0[HEADER_BYTES..self.body_offset()].as_chunks::<LABEL_BYTES>().0.iter().map(|label| {
+            let mut label = label.as_slice();
             let blob = BlobRef { id: BlobId::new(label.get_u64_le()), fingerprint: label.get_u64_le() };
             (blob, label.get_u32_le())
         })

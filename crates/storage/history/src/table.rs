@@ -72,7 +72,8 @@ impl Footer {
         let table_offset = trailer.get_u64_le();
         let blob_bytes = trailer.get_u64_le();
         let entries = trailer.get_u32_le() as usize;
-        let first_of_page: Vec<BlobRef> = names.chunks_exact(NAME_BYTES).map(take_name).collect();
+        let first_of_page: Vec<BlobRef> =
+            names.as_chunks::<NAME_BYTES>().0.iter().map(|name| take_name(name)).collect();
         let after_frames = entries * ENTRY_BYTES + first_of_page.len() * CRC_BYTES + bytes.len();
         let is_valid = trailer == MAGIC
             && first_of_page.len() == entries.div_ceil(PAGE_ENTRIES)
@@ -118,7 +119,7 @@ impl Page {
 
     /// Each with its position in the table.
     pub fn entries(&self) -> impl Iterator<Item = (usize, TableEntry)> {
-        (self.number * PAGE_ENTRIES..).zip(self.bytes.chunks_exact(ENTRY_BYTES).map(take_entry))
+        (self.number * PAGE_ENTRIES..).zip(self.bytes.as_chunks().0.iter().map(take_entry))
     }
 }
 
@@ -142,7 +143,7 @@ pub(crate) fn take_name(mut bytes: &[u8]) -> BlobRef {
     BlobRef { id: BlobId::new(bytes.get_u64_le()), fingerprint: bytes.get_u64_le() }
 }
 
-fn take_entry(bytes: &[u8]) -> TableEntry {
+fn take_entry(bytes: &[u8; ENTRY_BYTES]) -> TableEntry {
     let mut words = &bytes[NAME_BYTES..];
     let frame_offset = words.get_u32_le();
     let frame_bytes = words.get_u32_le();

@@ -45,7 +45,7 @@ pub fn print_table(rows: &[Row], arguments: &BenchArguments) {
     let last = arguments.targets.last().map(|target| target.name.as_str()).unwrap_or_default();
     let ratio = format!("{last} / target");
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+    table.load_style(comfy_table::presets::ASCII_MARKDOWN);
     table.set_header(["shape", "target", "ops/s median", "min", "max", "p50 ms", "p99 ms", "errors", &ratio]);
     for row in rows {
         let of_last = rows.iter().find(|other| other.name == last && other.shape == row.shape);

@@ -79,6 +79,7 @@ fn numbers((ranges, named): DatabaseSelection<'_>) -> anyhow::Result<Vec<u32>> {
 }
 
 #[cfg(test)]
+#[expect(clippy::single_range_in_vec_init, reason = "the options are lists of ranges")]
 mod tests {
     use super::*;
 

@@ -285,8 +285,8 @@ impl Info {
     }
 
     pub fn optional<T>(&mut self, name: &str, parse: fn(Value) -> Result<T>) -> Result<Option<T>> {
-        let pair = self.0.chunks_exact_mut(2).find(|pair| is_text(&pair[0], name));
-        let value = pair.map(|pair| std::mem::replace(&mut pair[1], Value::Nil));
+        let pair = self.0.as_chunks_mut().0.iter_mut().find(|[key, _]| is_text(key, name));
+        let value = pair.map(|[_, value]| std::mem::replace(value, Value::Nil));
         value.filter(|value| *value != Value::Nil).map(parse).transpose()
     }
 

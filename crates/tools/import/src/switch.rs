@@ -346,7 +346,7 @@ impl<'a> Import<'a> {
         if !last_changes.is_empty() {
             // Report a producer that is still running before the check, which takes much longer. A sample is
             // quick, so only what has just changed is read again.
-            let only = Some(&last_changes).filter(|_| depth == Depth::Sample);
+            let only = (depth == Depth::Sample).then_some(&last_changes);
             let changed = self.pass_over(only, |_| Some(Pass::Quick)).await?;
             if !changed.is_empty() {
                 return Ok(FinishResult::StillChanging(abbreviate(&changed)));

@@ -144,7 +144,8 @@ pub fn id(wire: &Wire) -> Option<EntryId> {
 
 /// The value that follows a name in a flat list of names and values.
 pub fn field<'a>(list: &'a Wire, name: &str) -> Option<&'a Wire> {
-    list.items().chunks_exact(2).find(|pair| pair[0].text().as_deref() == Some(name)).map(|pair| &pair[1])
+    let (pairs, _) = list.items().as_chunks();
+    pairs.iter().find(|[key, _]| key.text().as_deref() == Some(name)).map(|[_, value]| value)
 }
 
 /// Interprets the reply to XINFO POLICY with ACCOUNT.

@@ -30,7 +30,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult
     let mut left = command.count;
     let mut scanned = 0;
     let mut deleted = Vec::new();
-    let mut cursor = Some(command.start).filter(|_| !claim.group.is_paused(now));
+    let mut cursor = (!claim.group.is_paused(now)).then_some(command.start);
     let next = loop {
         let Some((id, record)) = cursor.and_then(|from| next_pending(&claim, from)) else { break None };
         if left == 0 || scanned == scan_max {

@@ -256,7 +256,7 @@ impl Trimmer<'_> {
         let budget = removed_max(trim, self.settings);
         let mut removed = 0u64;
         let mut seen = 0;
-        let mut from = Some(from).filter(|_| !self.is_satisfied(stream));
+        let mut from = (!self.is_satisfied(stream)).then_some(from);
         let mut referrers = None;
         while let Some(start) = from
             && !matches!(trim.keep, TrimKeep::MaxLength(max) if stream.length() <= max)

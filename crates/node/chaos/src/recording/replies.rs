@@ -73,7 +73,7 @@ pub fn remember_order_keys(recording: &mut Recording, wire: &Wire) {
         }
         (_, [Wire::Bulk(_), fields, ..]) if let words @ [Wire::Bulk(_), ..] = fields.items() => {
             for field in recording.order_field.iter().chain(&recording.policies.order_fields) {
-                let pairs = || words.chunks_exact(2).map(|pair| (bytes(&pair[0]), bytes(&pair[1])));
+                let pairs = || words.as_chunks().0.iter().map(|[key, value]| (bytes(key), bytes(value)));
                 let in_field = pairs().find(|(own, _)| name(own) == *field).map(|(_, value)| value.into());
                 let at_path = || Locator::new(field.as_bytes(), Notation::Path).ok()?.key_of(pairs());
                 if let Some(key) = in_field.or_else(at_path) {

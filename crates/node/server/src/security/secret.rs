@@ -127,7 +127,7 @@ impl ClusterSecret {
         stream.read_exact(&mut hashes).await?;
         let message = signed(b"dials", &nonces);
         let is_shown = |key: &&Key| {
-            hashes.chunks_exact(HASH_BYTES).any(|shown| hmac::verify(key, &message, shown).is_ok())
+            hashes.as_chunks::<HASH_BYTES>().0.iter().any(|shown| hmac::verify(key, &message, shown).is_ok())
         };
         let key = self.keys.iter().find(is_shown).ok_or_else(|| denied("has a different cluster-secret"))?;
         stream.write_all(hash(key, b"answers", &nonces).as_ref()).await?;

@@ -37,7 +37,7 @@ impl Origin {
     /// Skips the submissions behind this one. Unlike a failure, that spares earlier ones which have to be sent again.
     pub(super) fn note_withdrawn(&self, number: u64) {
         let earliest = |known| (known == 0 || number < known).then_some(number);
-        let _ = self.0.withdrawn.fetch_update(Ordering::AcqRel, Ordering::Acquire, earliest);
+        let _ = self.0.withdrawn.try_update(Ordering::AcqRel, Ordering::Acquire, earliest);
     }
 
     pub(super) fn is_behind_withdrawn(&self, number: u64) -> bool {

@@ -72,7 +72,9 @@ impl Runs {
         if buffered.is_empty() && !unread.is_empty() {
             let mut chunk = vec![0; CHUNK_BYTES.min(unread.end - unread.start) as usize];
             self.file.as_ref()?.file.read_exact_at(&mut chunk, unread.start).ok()?;
-            buffered.extend(unsealed(&chunk)?.chunks_exact(NAME_BYTES).rev().map(take_name));
+            buffered.extend(
+                unsealed(&chunk)?.as_chunks::<NAME_BYTES>().0.iter().rev().map(|name| take_name(name)),
+            );
             unread.start += chunk.len() as u64;
         }
         self.heads.extend(buffered.pop().map(|next| Reverse((next, number))));

@@ -6,7 +6,7 @@ use csv::{ByteRecord, ReaderBuilder};
 
 use super::{Fields, decoded};
 
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const DELIMITERS: [u8; 4] = *b",;\t|";
 /// A last row, by which a quote that is never closed shows. The parser would take the rest of the file for one value.
 const END: &[u8] = b"\0end\0";
 

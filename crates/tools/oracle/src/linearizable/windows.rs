@@ -61,11 +61,10 @@ fn contradict(
     // Most of a long history comes after the read, which did not have to show any of that.
     let to = to.min(settled.before(read.from_ns).max(last.map_or(0, |last| last + 1)));
     let mut seen = result.places.iter().copied().peekable();
-    for place in from..to {
+    for (place, link) in chain.links.iter().enumerate().take(to).skip(from) {
         if seen.next_if_eq(&place).is_some() {
             continue;
         }
-        let link = &chain.links[place];
         let surely_added = last.is_some_and(|last| place < last) || link.certain_by_ns() < read.from_ns;
         if surely_added && !removals.may_have_taken(link.id, read.by_ns) {
             let writer = link.writers.first().map_or_else(String::new, |call| format!(" ({call})"));

@@ -73,7 +73,7 @@ pub(crate) fn set_and_expire(arguments: Arguments<'_>) -> Parsing {
             }
             Ok(true)
         })?;
-        let pairs = words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+        let pairs = words.as_chunks().0.iter().map(|[field, value]| (field.clone(), value.clone())).collect();
         Ok(HashWrite::SetAndExpire(condition, expiry.unwrap_or(SetExpiry::Never), pairs))
     })
 }

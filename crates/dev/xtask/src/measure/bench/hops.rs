@@ -79,7 +79,7 @@ pub fn run(binary: &Path, generator: &Path) -> Result<()> {
         }
     }
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+    table.load_style(comfy_table::presets::ASCII_MARKDOWN);
     table.set_header(["use"].into_iter().chain(LAYOUTS.map(|(title, _)| title))).add_rows(rows);
     println!(
         "{table}\nL is a round trip between servers, and S is a sync. The client's own round trips are not counted."

@@ -61,7 +61,7 @@ impl Column {
 pub fn table(windows: &[Window]) -> String {
     let Some(last) = windows.last() else { return String::new() };
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+    table.load_style(comfy_table::presets::ASCII_MARKDOWN);
     let titles = ["load", "target"].into_iter().chain(COLUMNS.map(|column| column.title));
     table.set_header(titles.chain(["x p50", "x ops/s", "x ops/s range", "vs Redis", "errors"]));
     for of_load in windows.chunk_by(|a, b| load(a) == load(b)) {

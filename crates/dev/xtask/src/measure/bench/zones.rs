@@ -60,7 +60,7 @@ pub fn run(binary: &Path) -> Result<()> {
     let slow = measure(binary, Duration::ZERO, &Disk::slow(DELAY)?)?;
     let mut table = Table::new();
     table
-        .load_preset(comfy_table::presets::ASCII_MARKDOWN)
+        .load_style(comfy_table::presets::ASCII_MARKDOWN)
         .set_header(["use", "minimum"].into_iter().chain(COLUMNS));
     for (row, (name, minimum, _)) in USES.into_iter().enumerate() {
         let cell = |column: usize| {

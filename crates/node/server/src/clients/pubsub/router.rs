@@ -57,7 +57,7 @@ impl RouterPart {
 
     /// Listens to one node after another. Messages may be missed in between, so its subscribers are disconnected then.
     pub async fn listen(&self) {
-        for attempt in 0.. {
+        for attempt in 0..u64::MAX {
             if self.local.config.client_list_scope == ClientListScope::Node {
                 self.local.subscribers.any().await;
             }

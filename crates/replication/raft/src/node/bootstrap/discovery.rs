@@ -191,7 +191,7 @@ impl Discovery {
             has_member: self.role == Role::Router || identity.members.contains_key(&self.own.node),
             is_configured: self.peers.address(peer).is_some_and(|address| self.is_configured(&address)),
         };
-        let offer = Some(offer).filter(|_| !identity.is_displaced());
+        let offer = (!identity.is_displaced()).then_some(offer);
         let all = self.contacts.set_offer(peer, offer);
         let decision =
             match offer {

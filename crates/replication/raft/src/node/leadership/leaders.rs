@@ -121,7 +121,7 @@ impl Leaders {
                 self.remote.lock().get(&shard).filter(|reported| reported.leader != self.own).cloned();
             let known = match (own, reported) {
                 (Some(own), Some(reported)) if reported.term > own.term => Some(reported),
-                (Some(own), _) => Some(own).filter(|_| !self.cut_off.lock().contains(&shard)),
+                (Some(own), _) => (!self.cut_off.lock().contains(&shard)).then_some(own),
                 (None, reported) => reported,
             };
             let leader = known.map(|known| known.leader);
