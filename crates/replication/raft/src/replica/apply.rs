@@ -26,6 +26,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, WatchSender, alias};
+use parking_lot::RwLockWriteGuard;
 use rivermark_commands::script::Publish;
 use rivermark_commands::{Applied, ApplyError, Attempt, Blobs, Effect, ScriptRunner, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
@@ -275,7 +276,11 @@ impl Applier {
         loop {
             let (attempt, copies) = {
                 let blobs = CopyingBlobs::new(&self.history, &blobs, index);
-                (self.cell.machine.write().apply_if_light(payload, &blobs), blobs.into_copies())
+                let mut machine = self.cell.machine.write();
+                let attempt = machine.apply_if_light(payload, &blobs);
+                // With a backlog, this task would otherwise take the lock again before a waiting reader has woken up.
+                RwLockWriteGuard::unlock_fair(machine);
+                (attempt, blobs.into_copies())
             };
             self.history.write_copies(index, copies).await?;
             match attempt {
