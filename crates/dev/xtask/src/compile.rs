@@ -110,12 +110,15 @@ pub fn binary() -> PathBuf {
 pub fn build_binary() -> Result<PathBuf> {
     let artifacts = build_checked()?;
     let library = artifacts.find(Kind::Library, "rivermark")?;
-    let libraries = artifacts.find(Kind::Test, "simulation")?.path.with_file_name("");
     let binary = binary();
     std::fs::create_dir_all(binary.with_file_name(""))?;
     let mut compiler = Command::new("rustc");
     compiler.args(["--edition", "2024", "--extern", &format!("rivermark={}", library.path.display())]);
-    compiler.arg("-L").arg(libraries).args(static_target().map(|_| "-Ctarget-feature=+crt-static"));
+    // Cargo gives each library a directory of its own.
+    for dependency in artifacts.0.iter().filter(|artifact| artifact.kind == Kind::Library) {
+        compiler.arg("-L").arg(dependency.path.with_file_name(""));
+    }
+    compiler.args(static_target().map(|_| "-Ctarget-feature=+crt-static"));
     compiler.arg("-o").arg(&binary).arg("src/main.rs").current_dir(&library.directory);
     ensure!(
         compiler.status()?.success(),
