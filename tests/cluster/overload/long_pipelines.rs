@@ -125,7 +125,10 @@ fn a_crash_leaves_no_spool_behind() {
     let cluster = Cluster::start(1, 1);
     let names = || {
         let entries = std::fs::read_dir(cluster.data().join("node-1")).expect("the data directory");
-        entries.map(|entry| entry.expect("an entry").file_name()).collect::<std::collections::BTreeSet<_>>()
+        let names = entries.map(|entry| entry.expect("an entry").file_name());
+        // The node writes this file in the background, some time after its start.
+        let names = names.filter(|name| !name.as_encoded_bytes().starts_with(b"acknowledged"));
+        names.collect::<std::collections::BTreeSet<_>>()
     };
     let before = names();
     let mut client = connect(&cluster);
