@@ -9,7 +9,8 @@ pub type Costs = BTreeMap<String, u64>;
 const POLL: &str = "tokio::runtime::task::raw::poll";
 
 pub fn task_polls(profile: &str) -> u64 {
-    count_calls(profile, |_, callee| callee == POLL)
+    // The symbols of current compilers end with the generic arguments, and those of earlier releases do not.
+    count_calls(profile, |_, callee| callee.split("::<").next() == Some(POLL))
 }
 
 /// Calls into mimalloc that return a block, reallocations included.
@@ -103,21 +104,21 @@ fn resolve<'a>(names: &mut BTreeMap<&'a str, &'a str>, name: &'a str) -> &'a str
     }
 }
 
-/// A function is ours if any part of its name is, because much of the standard library is compiled once for
-/// each type.
+/// The first crate in a function's name. A function of the standard library is ours if any part of its name is, because much of that
+/// library is compiled once for each type.
 fn library_of(function: &str) -> String {
     let crates = function.split(|part: char| !(part.is_alphanumeric() || part == '_' || part == ':'));
     let mut crates = crates.filter_map(|path| path.split_once("::")).map(|(first, _)| first);
-    let ours = crates.clone().find(|name| name.starts_with("rivermark_"));
-    let library = ours.or_else(|| crates.next()).unwrap_or("C library");
-    match library {
+    match crates.next().unwrap_or("C library") {
         "h2" | "hyper" | "hyper_util" | "tonic" | "prost" | "http" | "http_body_util" | "tower" => {
             "gRPC".to_owned()
         }
         "tokio" | "tokio_util" | "futures_util" | "futures_core" | "parking_lot" | "mio" => {
             "tokio".to_owned()
         }
-        "core" | "alloc" | "std" | "hashbrown" => "std".to_owned(),
+        "core" | "alloc" | "std" | "hashbrown" => {
+            crates.find(|name| name.starts_with("rivermark_")).unwrap_or("std").to_owned()
+        }
         _ if is_mimalloc(function) => "mimalloc".to_owned(),
         other => other.to_owned(),
     }
@@ -137,7 +138,8 @@ mod tests {
 
     #[test]
     fn polls_and_allocations_are_counted_once() {
-        let profile = "fn=(1) run\ncfn=(2) tokio::runtime::task::raw::poll\ncalls=7 0\ncfn=(3) mi_malloc\ncalls=5 0\n\
+        let profile = "fn=(1) run\ncfn=(2) tokio::runtime::task::raw::poll::<F, S>\ncalls=7 0\n\
+                       cfn=(3) mi_malloc\ncalls=5 0\n\
                        cfn=(4) mi_realloc\ncalls=2 0\ncfn=(5) mi_free\ncalls=6 0\nfn=(4)\ncfn=(3)\ncalls=2 0\n\
                        fn=(2)\ncfn=(6) tokio::runtime::task::raw::poll'2\ncalls=1 0\n";
         assert_eq!((task_polls(profile), allocations(profile)), (8, 7));
@@ -159,6 +161,7 @@ mod tests {
             ),
             ("<futures_util::stream::Unfold<T,F,Fut> as futures_core::Stream>::poll_next", "tokio"),
             ("openraft::core::raft_core::RaftCore<C>::runtime_loop", "openraft"),
+            ("<openraft::core::raft_core::RaftCore<rivermark_raft::TypeConfig>>::runtime_loop", "openraft"),
             ("core::slice::sort::stable::quicksort::quicksort", "std"),
             ("__memcpy_avx_unaligned_erms", "C library"),
             ("mi_free", "mimalloc"),
