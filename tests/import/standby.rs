@@ -104,7 +104,8 @@ fn a_flush_stops_every_follower_until_a_resync_has_saved_the_copy() {
     for is_running in [true, false] {
         source.fill("orders", 1..=5);
         source.run("SET total 5; XCFGSET orders DELAY-FIELD at; XADD orders 4102444800000 n late");
-        let follower = Some(follow(&source, &target, "--db 0")).filter(|_| is_running);
+        let follower = follow(&source, &target, "--db 0");
+        let follower = is_running.then_some(follower);
         source.run("SELECT 1; FLUSHDB; SELECT 0");
         if is_running {
             catch_up(&mut source, &mut target);

@@ -62,8 +62,8 @@ fn ask(cluster: &Cluster, line: &str) -> Reply {
 
 fn role_field(standby: &Cluster, name: &str) -> Reply {
     let info = ask(standby, "XSTANDBY INFO");
-    let pair = info.items().chunks_exact(2).find(|pair| pair[0].text().as_deref() == Some(name));
-    pair.map_or(Reply::Integer(0), |pair| pair[1].clone())
+    let pair = info.items().as_chunks().0.iter().find(|[key, _]| key.text().as_deref() == Some(name));
+    pair.map_or(Reply::Integer(0), |[_, value]| value.clone())
 }
 
 fn has_point(standby: &Cluster) -> bool {
