@@ -104,6 +104,9 @@ fn every_released_name_still_exists() {
     let recorded = recorded_names();
     let routes: BTreeSet<&str> =
         recorded.iter().filter_map(|(_, line)| line.strip_prefix("json ")?.split('.').next()).collect();
+    let mut names = Names::new();
+    // This is slow on a busy machine, and the group below counts as `ok` only for a while.
+    add_flags(&[], &mut names);
     let cluster = Cluster::start(NODES, 1);
     let mut connection = cluster.connect(0);
     // Some fields and metrics exist only for a group with pending and undelivered entries.
@@ -111,9 +114,7 @@ fn every_released_name_still_exists() {
         assert!(!keys::run(&mut connection, line).is_error(), "{line}");
     }
     assert_eq!(keys::run(&mut connection, "XREADGROUP GROUP g c COUNT 1 STREAMS s >").items().len(), 1);
-    let mut names = Names::new();
     add_resp_names(&mut connection, &mut names);
-    add_flags(&[], &mut names);
     // Only a shard's leader reports its streams and followers, and it samples them periodically.
     let deadline = Instant::now() + TIMEOUT;
     loop {
