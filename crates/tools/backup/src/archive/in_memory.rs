@@ -199,7 +199,11 @@ impl InMemoryArchive {
         let stored = Index::list(&*self.store)
             .and_then(|index| Timeline::whole(&*self.store, &index, UnixMillis::default()));
         let mut stored = stored.iter().flatten().flatten().filter_map(|header| observed.get(&header.point));
-        stored.any(|stored| observed.values().any(|it| it.time.get() == ms && it.keys == stored.keys))
+        let are_same = |these: &[KeySummary], others: &[KeySummary]| {
+            these.len() == others.len() && these.iter().zip(others).all(|(one, other)| is_same(one, other))
+        };
+        stored
+            .any(|stored| observed.values().any(|it| it.time.get() == ms && are_same(&stored.keys, &it.keys)))
     }
 
     /// Restores every point.
@@ -223,10 +227,6 @@ impl InMemoryArchive {
             })?;
             let observed = self.observed.borrow();
             let observed = observed.get(&header.point).context("a point was never taken")?;
-            // A cluster of an earlier version lists no spans of collections.
-            let is_same = |one: &KeySummary, other: &KeySummary| {
-                one == other || (one.uid.is_none() && (&one.key, one.state) == (&other.key, other.state))
-            };
             let only_in = |these: &[KeySummary], others: &[KeySummary]| {
                 these
                     .iter()
@@ -246,6 +246,11 @@ impl InMemoryArchive {
         }
         Ok(())
     }
+}
+
+/// A cluster of an earlier version lists no spans of collections.
+fn is_same(one: &KeySummary, other: &KeySummary) -> bool {
+    one == other || (one.uid.is_none() && (&one.key, one.state) == (&other.key, other.state))
 }
 
 /// Notes the fingerprints of all keys at each point that the archiver takes.
