@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use rivermark_tests::Reply as Wire;
 use rivermark_workload::{Connection, Nodes, Workload};
+use tokio::runtime::{self, Handle};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{RESP_PORT, host};
@@ -21,12 +22,24 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// turmoil never frees the port of a refused connection, so clients back off once a run has had this many.
 const REFUSALS_MAX: u32 = 2_000;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
+/// From then on, a refusal also stands for all attempts of its host at that node for this long. Clients pile up during an outage, so
+/// a pause for each does not bound the number of ports.
+const REFUSAL_SHARED_FOR: Duration = Duration::from_millis(100);
 /// Errors that a single Redis would not return to this workload. CROSSSLOT is left to the oracle, which knows the keys.
 const FAILURES: &[&str] =
     &["CLUSTERDOWN", "TRYAGAIN", "TIMEOUT", "LOADING", "OOM", "MOVED", "ASK", "ERR internal"];
 
+struct SharedRefusal {
+    /// Each host has a runtime of its own.
+    host: runtime::Id,
+    node: u64,
+    /// On the simulation's clock.
+    until: Duration,
+}
+
 thread_local! {
     static REFUSALS: Cell<u32> = const { Cell::new(0) };
+    static SHARED_REFUSALS: RefCell<Vec<SharedRefusal>> = const { RefCell::new(Vec::new()) };
     static SEEN_FAILURES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -64,13 +77,28 @@ pub async fn connect(node: u64) -> io::Result<Connection> {
 }
 
 pub async fn open_socket(node: u64) -> io::Result<SimulatedSocket> {
+    if has_shared_refusal(node) {
+        sleep(REFUSAL_PAUSE).await;
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
     let address = host(node, RESP_PORT);
     let connecting = timeout(CONNECT_TIMEOUT, SimulatedSocket::connect(&address));
     let socket = connecting.await.map_err(|_| io::ErrorKind::TimedOut)?;
     if socket.is_err() && REFUSALS.replace(REFUSALS.get() + 1) >= REFUSALS_MAX {
+        let until = turmoil::sim_elapsed().unwrap_or_default() + REFUSAL_SHARED_FOR;
+        let refusal = SharedRefusal { host: Handle::current().id(), node, until };
+        SHARED_REFUSALS.with_borrow_mut(|refusals| refusals.push(refusal));
         sleep(REFUSAL_PAUSE).await;
     }
     socket
+}
+
+fn has_shared_refusal(node: u64) -> bool {
+    let now = turmoil::sim_elapsed().unwrap_or_default();
+    SHARED_REFUSALS.with_borrow_mut(|refusals| {
+        refusals.retain(|refusal| refusal.until > now);
+        refusals.iter().any(|refusal| (refusal.host, refusal.node) == (Handle::current().id(), node))
+    })
 }
 
 /// A cluster with this many nodes.

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -33,6 +34,8 @@ pub const TOOLS: &str = "tools";
 pub const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// The longest time for which a node that was stopped stays down.
 pub const DOWN_MS_MAX: u64 = 1_500;
+/// More than a host uses in a run. turmoil panics if a port is used again while a peer has missed the end of its last connection.
+const EPHEMERAL_PORTS: RangeInclusive<u16> = 20_000..=u16::MAX;
 
 thread_local! {
     static NOTES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
@@ -87,6 +90,7 @@ pub fn new_sim(seed: u64, latency_max: Duration) -> Sim<'static> {
         .min_message_latency(Duration::ZERO)
         .max_message_latency(latency_max)
         .tcp_capacity(4096)
+        .ephemeral_ports(EPHEMERAL_PORTS)
         .build()
 }
 
