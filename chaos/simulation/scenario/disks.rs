@@ -81,6 +81,11 @@ pub(super) fn start_with_a_foreign_disk(world: &mut World) -> ScenarioResult {
     let all = 0..world.machines.len();
     let links: Vec<_> = all.clone().flat_map(|index| world.client_links_of(index)).collect();
     world.cut(links.clone(), Duration::MAX);
+    // Nodes of different releases refuse to form a new cluster.
+    let versions = Vec::from_iter(world.machines.iter().map(|machine| machine.protocol_version()));
+    for machine in &world.machines {
+        machine.set_protocol_version(machine.spec.version);
+    }
     let empty = |index: usize| (index, restart_with(world, index, Disk::default(), "a new disk"));
     let mut own: Vec<_> = all.clone().map(empty).collect();
     // Otherwise the restarts may keep that cluster from ever finishing its bootstrap.
@@ -95,6 +100,9 @@ pub(super) fn start_with_a_foreign_disk(world: &mut World) -> ScenarioResult {
         }
     }
 
+    for (machine, version) in world.machines.iter().zip(versions) {
+        machine.set_protocol_version(version);
+    }
     let (misplaced, original_disk) = own.remove(world.random_machine());
     for (index, disk) in own {
         restart_with(world, index, disk, "its own disk again");
