@@ -11,6 +11,7 @@ use rivermark_commands::value::{IndexRange, ValueOutcome};
 use rivermark_commands::{NoBlobs, Outcome, Query};
 use rivermark_stream::Machine;
 use rivermark_tests::Reply;
+use rivermark_types::versions::JOINED_COLLECTIONS;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ATTEMPT_TIMEOUT, BackupFile, FINISH_TIMEOUT, Restorer, dump};
@@ -105,7 +106,8 @@ impl Restorer {
         let join_twice = async {
             let joined = async {
                 // A plain merge restores a list again that has been emptied, so it runs only once.
-                let is_merged = rand::random() || self.merge_once(file, prefix).await;
+                let is_merged =
+                    rand::random() || !self.records_merges().await || self.merge_once(file, prefix).await;
                 if !is_merged || !self.join_until_done(file, prefix, &is_over).await? {
                     return Ok(false);
                 }
@@ -132,6 +134,12 @@ impl Restorer {
             "{set} has {members} members after a join of {MEMBERS}, one addition and one removal"
         );
         Ok(())
+    }
+
+    /// A cluster of the previous release has no place for the record. A join after its upgrade then warns, and queues taken jobs again.
+    async fn records_merges(self) -> bool {
+        let topology = operator(self.cluster_id, self.nodes).topology().await;
+        topology.is_ok_and(|topology| topology.version() >= JOINED_COLLECTIONS)
     }
 
     async fn merge_once(self, file: &BackupFile, prefix: &str) -> bool {
