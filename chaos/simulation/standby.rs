@@ -55,6 +55,8 @@ pub fn machines(source: ClusterSpec) -> Vec<Arc<Machine>> {
 /// What the follower and its operator know of the run.
 pub struct Surroundings<'a> {
     pub plan: Plan,
+    pub source: &'a [Arc<Machine>],
+    /// The standby's.
     pub machines: &'a [Arc<Machine>],
     pub ledger: &'a Ledger,
     pub requests: &'a Requests,
@@ -93,7 +95,7 @@ pub async fn run(run: &Surroundings<'_>) -> Result<()> {
     note(format!("the follower copies the databases {databases:?}"));
     let operator = Operator {
         run,
-        sites: SimulatedSites::new(run.plan.spec.nodes, run.ledger),
+        sites: SimulatedSites::new(run.source, run.ledger),
         selection: Selection { databases, ..Selection::default() },
         mode: Cell::new(Mode::Follow),
         has_copy: Cell::new(false),
@@ -187,7 +189,7 @@ impl Operator<'_> {
                     continue;
                 }
                 Err(Failure::Point(PointError::Mismatch)) => bail!("the edits do not fit the copy"),
-                Err(Failure::Point(_) | Failure::ForeignPoint) => continue,
+                Err(Failure::Point(_) | Failure::ForeignPoint | Failure::DivergedPoint) => continue,
                 Err(failure) => bail!("the follower has failed with {failure:?}"),
             };
             ensure!(!must_stop, "the follower has copied a point of a source that was recovered");

@@ -106,6 +106,7 @@ async fn run_archiver(shared: &Shared) -> Result<()> {
 async fn run_follower(shared: &Shared, machines: &[Arc<Machine>], requests: &Requests) -> Result<()> {
     let surroundings = standby::Surroundings {
         plan: shared.plan,
+        source: &shared.machines,
         machines,
         ledger: shared.ledger.get().expect("a run with a standby has a ledger"),
         requests,

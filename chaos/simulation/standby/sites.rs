@@ -2,9 +2,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use rand::seq::IndexedRandom;
 use rivermark_standby::messages::{Point, open_reply};
 use rivermark_standby::{self as standby, Site, Sites};
 use rivermark_tests::Reply;
@@ -15,13 +17,14 @@ use tokio::time::sleep;
 use super::STANDBY_NODES;
 use crate::calls::RETRY_PAUSE;
 use crate::clients::connect;
-use crate::cluster::SECOND_SITE;
+use crate::cluster::{Machine, SECOND_SITE, latest_topology};
 use crate::ledger::Ledger;
 
 pub(super) struct SimulatedSites<'a> {
-    source_nodes: u64,
+    source: &'a [Arc<Machine>],
     ledger: &'a Ledger,
-    idle: RefCell<Vec<(Site, Connection)>>,
+    /// Each connection with its node.
+    idle: RefCell<Vec<(u64, Connection)>>,
     /// The time of each point, and how many of the ledger's ordered writes it may have.
     points: RefCell<Vec<(UnixMillis, RangeInclusive<u64>)>>,
     /// At the last point.
@@ -30,9 +33,9 @@ pub(super) struct SimulatedSites<'a> {
 }
 
 impl<'a> SimulatedSites<'a> {
-    pub fn new(source_nodes: u64, ledger: &'a Ledger) -> Self {
+    pub fn new(source: &'a [Arc<Machine>], ledger: &'a Ledger) -> Self {
         Self {
-            source_nodes,
+            source,
             ledger,
             idle: RefCell::default(),
             points: RefCell::default(),
@@ -50,23 +53,35 @@ impl<'a> SimulatedSites<'a> {
         self.idle.take();
     }
 
+    /// Returns the nodes to which a subcommand may go.
+    ///
+    /// The check for losses avoids the old voters that have missed a recovery. A follower that began with them could not know that they
+    /// are outdated, and a resync would accept their state. Points may come from any node.
+    fn nodes(&self, site: Site, subcommand: &[u8]) -> Vec<u64> {
+        if site == Site::Standby {
+            return Vec::from_iter(SECOND_SITE + 1..=SECOND_SITE + STANDBY_NODES);
+        }
+        let latest = latest_topology(self.source);
+        let is_informed = |machine: &Machine| machine.topology().recoveries().eq(latest.recoveries());
+        let allowed = self.source.iter().filter(|machine| subcommand != b"CHANGES" || is_informed(machine));
+        allowed.map(|machine| machine.id).collect()
+    }
+
     /// Sends a command on an idle connection, or on a new one to a random node.
-    async fn ask(&self, site: Site, words: &[impl AsRef<[u8]>]) -> Result<Reply> {
-        let node = match site {
-            Site::Source => rand::random_range(1..=self.source_nodes),
-            Site::Standby => SECOND_SITE + rand::random_range(1..=STANDBY_NODES),
-        };
-        let idle = self.idle.borrow_mut().extract_if(.., |(to, _)| *to == site).next();
-        let mut connection = match idle {
-            Some((_, connection)) => connection,
-            None => connect(node).await?,
+    async fn ask(&self, site: Site, words: &[Bytes]) -> Result<Reply> {
+        let nodes = self.nodes(site, &words[1]);
+        let drawn = *nodes.choose(&mut rand::rng()).expect("some node has the latest topology");
+        let idle = self.idle.borrow_mut().extract_if(.., |(node, _)| nodes.contains(node)).next();
+        let (node, mut connection) = match idle {
+            Some(idle) => idle,
+            None => (drawn, connect(drawn).await?),
         };
         let reply = connection.command(words).await?;
         if let Reply::Error(error) = reply {
             bail!("{error}");
         }
         if !rand::random_ratio(1, 8) {
-            self.idle.borrow_mut().push((site, connection));
+            self.idle.borrow_mut().push((node, connection));
         }
         Ok(reply)
     }

@@ -129,6 +129,11 @@ impl From<Failure<Self>> for Fault {
             Failure::ForeignPoint => {
                 Self::Unavailable("another cluster has answered at the source's address".to_owned())
             }
+            Failure::DivergedPoint => Self::Unavailable(
+                "some nodes of the source have missed `rivermark cluster recover`: make sure that they can reach the node from which \
+                 the shards were recovered"
+                    .to_owned(),
+            ),
             Failure::NoRoomForFirstPoint { .. } => {
                 Self::Stopped("the standby lacks the room for its first point".to_owned())
             }

@@ -192,7 +192,7 @@ impl Follower {
         let interval = Duration::from_micros(point.paused_us) * INTERVAL_IN_PAUSES;
         self.next_point_at = asked_at + interval.clamp(POINT_INTERVAL, POINT_INTERVAL_MAX);
         self.source_bytes = point.stored_bytes;
-        session.verify_point(sites, &point.cluster_id).await?;
+        session.verify_point(sites, &point).await?;
 
         let transfer = Transfer::new(sites, &selection, &point, registration.epoch, !state.is_complete);
         let earlier = self.unfinished.take();

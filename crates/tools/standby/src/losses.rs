@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::messages::PointShard;
 use crate::reply::{Malformed, Reply};
 
 /// Begins the text of [`LossCounters`], which is thus never empty.
@@ -58,6 +59,11 @@ impl LossCounters {
     pub fn to_text(&self) -> String {
         let pairs: String = self.0.iter().map(|(shard, number)| format!(" {shard}={number}")).collect();
         format!("{COUNTERS_FORMAT}{pairs}")
+    }
+
+    fn add(&mut self, shard: u64, time: u64) {
+        let sum = self.0.entry(shard).or_default();
+        *sum = sum.wrapping_add(time);
     }
 
     /// Returns a loss that `earlier` does not have. A shard that resharding has removed is none.
@@ -146,12 +152,23 @@ impl Position {
             for loss in losses.list()? {
                 let [database, time] = loss.tuple()?;
                 if selects(database.count()? as u32) {
-                    let sum = position.counters.0.entry(shard).or_default();
-                    *sum = sum.wrapping_add(time.count()?);
+                    position.counters.add(shard, time.count()?);
                 }
             }
         }
         Ok(position)
+    }
+
+    /// Returns whether a shard of a point has had the same losses. Resharding may have removed that shard since.
+    pub(crate) fn has_losses_of(&self, part: &PointShard, selects: impl Fn(u32) -> bool) -> bool {
+        let shard = u64::from(part.shard.get());
+        let mut counters = LossCounters::default();
+        for (database, time) in &part.losses {
+            if selects(database.get().into()) {
+                counters.add(shard, time.get());
+            }
+        }
+        !self.cursor.indexes.contains_key(&shard) || counters.0.get(&shard) == self.counters.0.get(&shard)
     }
 
     /// Returns a loss between two positions. This one must answer a request with the cursor of `earlier`.

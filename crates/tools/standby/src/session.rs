@@ -11,8 +11,9 @@ use std::cell::{Cell, RefCell};
 use tokio::sync::Mutex;
 
 use crate::losses::{Loss, Position};
+use crate::messages::Point;
 use crate::role::CopySource;
-use crate::sites::{Done, Failure, Site, Sites, ask, read_position};
+use crate::sites::{Done, Failure, Site, Sites, ask, is_selected, read_position};
 use crate::start::{Facts, Start};
 
 /// Bounds a problem or a warning, which may quote a long key.
@@ -142,10 +143,15 @@ impl Session {
     }
 
     /// Checks that a point which the source has just taken may be copied, and stores the stamps that cover it.
-    pub(crate) async fn verify_point<S: Sites>(&self, sites: &S, cluster_id: &[u8]) -> Done<S> {
+    pub(crate) async fn verify_point<S: Sites>(&self, sites: &S, point: &Point) -> Done<S> {
         self.verify_source(sites).await?;
-        if cluster_id != self.position.borrow().cluster_id.as_bytes() {
+        if point.cluster_id != self.position.borrow().cluster_id.as_bytes() {
             return Err(Failure::ForeignPoint);
+        }
+        // Old voters that have missed a recovery may still serve, and each request can go to another node.
+        let selects = |database| is_selected(self.databases.as_deref(), database);
+        if !point.shards.iter().all(|part| self.position.borrow().has_losses_of(part, selects)) {
+            return Err(Failure::DivergedPoint);
         }
         self.id_for_write(sites).await.map(drop)
     }
@@ -270,9 +276,12 @@ fn random_id() -> u64 {
 mod tests {
     use bytes::Bytes;
     use futures_util::FutureExt;
+    use rivermark_commands::point::PreviousState;
+    use rivermark_types::{DatabaseIndex, ShardId, UnixMillis};
 
     use super::*;
     use crate::losses::tests::{ROW, Row, changes};
+    use crate::messages::PointShard;
     use crate::reply::Reply;
 
     /// A source with one shard, and a standby that accepts everything.
@@ -304,6 +313,19 @@ mod tests {
         (sites, Session::new(&facts, start, String::new(), String::new()))
     }
 
+    fn point(cluster_id: &'static str, row: Row) -> Point {
+        let loss = |[database, time]: &[i64; 2]| {
+            (DatabaseIndex::new(*database as u8).expect("a database"), UnixMillis::new(*time as u64))
+        };
+        let part = PointShard {
+            shard: ShardId::new(row.shard as u32),
+            slots: Vec::new(),
+            previous: PreviousState::Missing,
+            losses: row.losses.iter().map(loss).collect(),
+        };
+        Point { cluster_id: cluster_id.into(), shards: vec![part], ..Point::default() }
+    }
+
     fn run<T>(call: impl Future<Output = T>) -> T {
         call.now_or_never().expect("the sites answer at once")
     }
@@ -318,10 +340,25 @@ mod tests {
             (8, &["CHANGES 8@0-8"]),
         ] {
             sites.shard.set(Row { index, ..ROW });
-            run(session.verify_point(&sites, b"a")).expect("no loss");
+            run(session.verify_point(&sites, &point("a", ROW))).expect("no loss");
             assert_eq!(sites.received.take(), expected);
         }
-        assert!(matches!(run(session.verify_point(&sites, b"b")), Err(Failure::ForeignPoint)));
+        assert!(matches!(run(session.verify_point(&sites, &point("b", ROW))), Err(Failure::ForeignPoint)));
+    }
+
+    #[test]
+    fn a_point_from_the_other_side_of_a_recovery_is_not_copied() {
+        let (sites, mut session) = begin(Start::Continue);
+        session.databases = Some(vec![0]);
+        for losses in [&[][..], &[[0, 6]], &[[0, 8]]] {
+            let verified = run(session.verify_point(&sites, &point("a", Row { losses, ..ROW })));
+            assert!(matches!(verified, Err(Failure::DivergedPoint)), "{losses:?}: {verified:?}");
+        }
+        let in_other_database = Row { losses: &[[0, 7], [1, 9]], ..ROW };
+        let removed = Row { shard: 2, losses: &[[0, 3]], ..ROW };
+        for row in [ROW, in_other_database, removed] {
+            run(session.verify_point(&sites, &point("a", row))).expect("it has the same losses");
+        }
     }
 
     #[test]
@@ -329,7 +366,7 @@ mod tests {
         let (sites, session) = begin(Start::Continue);
         for shard in [Row { index: 9, is_rolled_back: true, ..ROW }, ROW] {
             sites.shard.set(shard);
-            let verified = run(session.verify_point(&sites, b"a"));
+            let verified = run(session.verify_point(&sites, &point("a", ROW)));
             assert!(matches!(verified, Err(Failure::Loss(Loss::RolledBack { shard: 1 }))), "{verified:?}");
         }
         assert!(matches!(run(session.accept_losses(&sites)), Err(Failure::Loss(_))));

@@ -39,6 +39,8 @@ pub enum Failure<E> {
     Malformed(Malformed),
     /// A point has come from another cluster, although the source has answered since. The next step tries again.
     ForeignPoint,
+    /// The point and the check for losses have come from different sides of a recovery. The next step tries again.
+    DivergedPoint,
     /// The source may lack data that the standby has. Every later step of the session fails in the same way.
     Loss(Loss),
     /// The standby has a copy that was made key by key, and lacks the room to hold its first point beside that.
@@ -80,7 +82,12 @@ pub(crate) async fn read_position<S: Sites>(
     databases: Option<&[u32]>,
 ) -> Done<S, Position> {
     let reply = ask(sites, Site::Source, "CHANGES", cursor.words()).await?;
-    Ok(Position::parse(&reply, |database| databases.is_none_or(|all| all.contains(&database)))?)
+    Ok(Position::parse(&reply, |database| is_selected(databases, database))?)
+}
+
+/// `None` selects all databases.
+pub(crate) fn is_selected(databases: Option<&[u32]>, database: u32) -> bool {
+    databases.is_none_or(|all| all.contains(&database))
 }
 
 /// Sends a subcommand of XSTANDBY whose request is binary. The patterns are arguments of their own, so that the server can check them

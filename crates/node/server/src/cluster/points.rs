@@ -19,6 +19,7 @@ use rivermark_commands::point::{
 };
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::ReplyError;
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_standby::messages::{Point, PointRequest, PointShard};
 use rivermark_types::limits::COMPLETION_BYTES_MAX;
 use rivermark_types::{KeyPosition, SLOT_COUNT, ShardId, Slot, versions};
@@ -209,7 +210,10 @@ fn slots_of(topology: &Topology, taken: &BTreeMap<ShardId, TakenShard>) -> Optio
             Some(taken) => taken.slots.clone(),
         };
         let previous = taken.map_or(PreviousState::Missing, |taken| taken.previous);
-        let losses = taken.map(|taken| taken.losses.clone()).unwrap_or_default();
+        let mut losses = taken.map(|taken| taken.losses.clone()).unwrap_or_default();
+        if mutants::is_on(Mutant::HideLosses) {
+            losses.clear();
+        }
         parts.push(PointShard { shard, slots, previous, losses });
     }
     let mut ranges: Vec<_> = parts.iter().flat_map(|part| &part.slots).collect();
