@@ -133,7 +133,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 86] = [
+const MUTANTS: [(&str, &str, &str); 87] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -213,6 +213,7 @@ const MUTANTS: [(&str, &str, &str); 86] = [
     ("never-rebuild", "940", "dead-nodes"),
     ("recover-without-fence", "963", "recovery+backups+relaxed+erasure"),
     ("recover-without-resuming", "960", "recovery+backups+relaxed"),
+    ("trust-old-voters", "1", "recovery+backups"),
     ("ignore-slot-epoch", "662", "calm-resharding+large-move"),
     ("skip-drain", "703", "calm-resharding+audits+backups+relaxed+large-move"),
     ("found-shard-again", "651", "interrupted-change+backups+reshard+relaxed"),

@@ -287,6 +287,8 @@ impl Operation {
     }
 
     async fn undrain(&self, node: NodeId) -> anyhow::Result<()> {
+        // The topologies show which nodes have missed a recovery, and must not get the change.
+        self.operator.topology().await?;
         self.operator.propose(&Command::SetNodeState { node, state: NodeState::Active }).await?;
         say!("node {node} is back in service: assign replicas to it with `rivermark cluster rebalance`");
         Ok(())

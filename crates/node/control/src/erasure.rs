@@ -184,6 +184,10 @@ impl Attempt<'_> {
                      `rivermark cluster remove-node {node}` and destroy its disk"
                 ))
             })?;
+            self.admin
+                .check_node(*node)
+                .await
+                .map_err(|unusable| EraseFailure::Final(unusable.to_string()))?;
             replicas.extend(status.replicas.into_iter().map(|replica| (*node, replica)));
         }
         Ok(replicas)

@@ -39,7 +39,7 @@ pub use rivermark_tiering::{
 pub use crate::clocks::CLOCK_DIFFERENCE_MAX_MS;
 pub use crate::error::{FatalError, MembershipError, ProposeError, ReadError, ReplicaError, StartError};
 pub use crate::node::RaftNode;
-pub use crate::node::admin_client::{AdminClient, AdminError, RecoveryError};
+pub use crate::node::admin_client::{AdminClient, AdminError, RecoveryError, UnusableNode};
 pub use crate::node::bootstrap::discovery::rules::ClusterConflict;
 pub use crate::node::erasure::EraseError;
 pub use crate::node::leadership::failures::{Failure, Hold};

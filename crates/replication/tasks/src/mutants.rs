@@ -81,6 +81,8 @@ pub enum Mutant {
     RecoverWithoutFence,
     /// A recovered shard goes on as if it had lost nothing.
     RecoverWithoutResuming,
+    /// An operator's program also calls the nodes that have missed a recovery.
+    TrustOldVoters,
     /// No node is ever marked as dead.
     NeverRebuild,
     /// The default order of pipelines is the relaxed one.

@@ -92,6 +92,7 @@ impl RemoteCluster {
         node: NodeId,
         call: impl AsyncFnOnce(BackupClient<Channel>) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
+        self.operator.check_node(node).await.map_err(|unusable| Status::aborted(unusable.to_string()))?;
         let channel = self
             .operator
             .channel(node)

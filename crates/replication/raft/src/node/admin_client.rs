@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::{Command, Node, Outcome, Rejection, Topology};
 use rivermark_store::ReplicaNumbers;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
@@ -27,6 +28,7 @@ use crate::error::ProposeError;
 use crate::node::metadata::{propose_over, propose_round_robin};
 use crate::node::peers::node_info::NodeInfo;
 use crate::node::recovery::assessment::{RecoveryPlan, RecoveryRefusal, assess};
+use crate::node::recovery::known::KnownRecoveries;
 use crate::node::version::{ROUTERS_KNOWN_AFTER, check_support, check_upgrade_window};
 use crate::replica::convert::low_half;
 use crate::transport::Peers;
@@ -48,6 +50,19 @@ pub struct AdminClient {
     addresses: Mutex<BTreeMap<NodeId, String>>,
     /// The low half of the cluster's id.
     cluster: u64,
+    recoveries: Mutex<KnownRecoveries>,
+}
+
+/// Why a node must not be called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnusableNode {
+    #[error("node {0} is not responding, or has not joined the cluster")]
+    Silent(NodeId),
+    #[error(
+        "node {0} has missed `rivermark cluster recover`, and may serve the data from before it: make sure that it can reach the node \
+         from which the shards were recovered"
+    )]
+    MissedRecovery(NodeId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,7 +97,7 @@ impl AdminClient {
         // The program is not a node, so it has no id.
         let peers = Peers::new(NodeId::default(), Arc::clone(&dialer), Arc::new(AtomicU64::new(cluster)));
         peers.update(nodes.iter().map(|(node, address)| (*node, address.as_str())));
-        Self { dialer, peers, addresses: nodes.clone().into(), cluster }
+        Self { dialer, peers, addresses: nodes.clone().into(), cluster, recoveries: Mutex::default() }
     }
 
     /// Adds the nodes that have joined since the client was created, at the addresses that they advertise.
@@ -154,16 +169,13 @@ impl AdminClient {
     /// No node returned one.
     pub async fn topology(&self) -> Result<Topology, AdminError> {
         let topologies = join_all(self.peers.nodes().into_iter().map(|node| self.topology_of(node))).await;
-        let of_cluster = topologies.into_iter().flatten().filter(|topology| {
-            topology.cluster_id().is_some_and(|cluster_id| low_half(cluster_id) == self.cluster)
-        });
-        match of_cluster.max_by_key(Topology::epoch) {
+        match topologies.into_iter().flatten().max_by_key(Topology::epoch) {
             Some(topology) => Ok(topology),
             None => Err(self.diagnose().await),
         }
     }
 
-    /// `None` if the node does not respond, or knows no cluster.
+    /// `None` if the node does not respond, or does not belong to the cluster.
     pub(crate) async fn topology_of(&self, node: NodeId) -> Option<Topology> {
         let mut client =
             RaftClient::new(self.peers.control(node)?).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
@@ -172,7 +184,30 @@ impl AdminClient {
             updates.get_mut().message().await.ok().flatten()
         };
         let update = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().flatten()?;
-        Topology::decode(&update.topology).ok()
+        let topology = Topology::decode(&update.topology).ok()?;
+        if topology.cluster_id().map(low_half) != Some(self.cluster) {
+            return None;
+        }
+        self.recoveries.lock().note_response(node, &topology);
+        Some(topology)
+    }
+
+    /// Makes [`Self::check_node`] require the recoveries in a topology that the client has not read itself.
+    pub fn note_recoveries(&self, topology: &Topology) {
+        self.recoveries.lock().note(topology);
+    }
+
+    /// Checks that a node knows of every recovery that this client does. It asks the node unless it has shown that before.
+    ///
+    /// # Errors
+    /// What the node reads may be outdated, and what it acknowledges may be lost.
+    pub async fn check_node(&self, node: NodeId) -> Result<(), UnusableNode> {
+        let is_informed = || self.recoveries.lock().is_informed(node);
+        if is_informed() || mutants::is_on(Mutant::TrustOldVoters) {
+            return Ok(());
+        }
+        Box::pin(self.topology_of(node)).await.ok_or(UnusableNode::Silent(node))?;
+        if is_informed() { Ok(()) } else { Err(UnusableNode::MissedRecovery(node)) }
     }
 
     pub(crate) fn target(&self, shard: ShardId, node: NodeId) -> wire::Target {
@@ -240,7 +275,9 @@ impl AdminClient {
     }
 
     async fn propose_at(&self, node: NodeId, command: &Command) -> Result<Outcome, ProposeError> {
-        let channel = self.peers.control(node).ok_or(ProposeError::NotLeader { leader: None })?;
+        const NOT_LEADER: ProposeError = ProposeError::NotLeader { leader: None };
+        self.check_node(node).await.map_err(|_| NOT_LEADER)?;
+        let channel = self.peers.control(node).ok_or(NOT_LEADER)?;
         propose_over(channel, self.target(ShardId::METADATA, node), command).await
     }
 
@@ -251,6 +288,7 @@ impl AdminClient {
     pub async fn reset_time(&self, topology: &Topology, shard: ShardId) -> Result<(u64, UnixMillis), String> {
         self.add_nodes_of(topology);
         let ask = async |node: &NodeId| {
+            self.check_node(*node).await.ok()?;
             let request = wire::ResetTimeRequest { target: Some(self.target(shard, *node)) };
             timeout(RESET_TIMEOUT, RaftClient::new(self.channel(*node)?).reset_time(request)).await.ok()
         };

@@ -66,6 +66,8 @@ pub(super) struct RemoteSource {
     encoded: RefCell<Bytes>,
     /// Selects the node for the next call.
     failures: Cell<usize>,
+    /// The same count when the archiver last asked all nodes for their topologies.
+    failures_at_survey: Cell<usize>,
     successes: Cell<u64>,
     /// Why the last call has failed. `None` if it has succeeded.
     last_failure: RefCell<Option<String>>,
@@ -77,6 +79,7 @@ impl RemoteSource {
             topology: remote.topology.clone().into(),
             encoded: RefCell::default(),
             failures: Cell::new(0),
+            failures_at_survey: Cell::new(0),
             successes: Cell::new(0),
             last_failure: RefCell::default(),
             remote: RefCell::new(Rc::new(remote)),
@@ -138,6 +141,7 @@ impl RemoteSource {
             topology.cluster_id() == earlier.topology.cluster_id(),
             "another cluster answers at the address. To archive that one, start the archiver with a new directory or prefix"
         );
+        operator.note_recoveries(&self.topology.borrow());
         self.remote.replace(Rc::new(RemoteCluster::new(operator, topology.clone(), earlier.wait_max)));
         // Every node that was known may have been replaced.
         if topology.epoch() > self.topology.borrow().epoch() {
@@ -168,6 +172,15 @@ impl RemoteSource {
         result
     }
 
+    /// A failure turns the archiver to another node, which may have missed a recovery. Only the other nodes can tell.
+    async fn survey_after_failures(&self) {
+        let failures = self.failures.get();
+        if self.failures_at_survey.replace(failures) != failures {
+            // If no node responds, the next call fails too.
+            let _ = self.remote().operator.topology().await;
+        }
+    }
+
     fn request(&self, request: &impl WireValue) -> wire::PointRequest {
         let epoch = if self.encoded.borrow().is_empty() { 0 } else { self.topology.borrow().epoch() };
         wire::PointRequest { cluster: self.remote().cluster(), sealed: seal(request), epoch }
@@ -179,6 +192,7 @@ impl RemoteSource {
         let mut known = self.topology.borrow_mut();
         if topology.epoch() >= known.epoch() {
             self.remote().operator.follow_nodes(&known, &topology);
+            self.remote().operator.note_recoveries(&topology);
             *known = topology;
             self.encoded.replace(encoded);
         }
@@ -201,6 +215,7 @@ impl Source for RemoteSource {
     }
 
     async fn take(&self, request: &PointRequest) -> anyhow::Result<Point> {
+        self.survey_after_failures().await;
         let response =
             self.call(CALL_TIMEOUT, async |mut node| node.take_point(self.request(request)).await).await;
         let response = response.map_err(|status| anyhow!("{}", status.message()))?;

@@ -6,8 +6,10 @@
 //!    the record.
 //! 4. The shard gets its other replicas back as after any lost disk.
 //!
-//! If the program dies in between, the shard stays down with all its data, and the steps can be repeated.
+//! If the program dies in between, the shard stays down with all its data, and the steps can be repeated. Until the old voters are
+//! fenced, operators' programs avoid them (`known.rs`).
 
 pub(crate) mod assessment;
 pub(crate) mod fence;
+pub(crate) mod known;
 pub(crate) mod survivor;
