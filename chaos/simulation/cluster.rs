@@ -19,7 +19,7 @@ use rivermark_control::startup::running::Running;
 use rivermark_control::startup::shutdown;
 use rivermark_control::startup::start::start_on;
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
-use rivermark_raft::{RaftNode, RaftRole, Replica, ReplicaStatus, ScrubOptions};
+use rivermark_raft::{Clones, Need, RaftNode, RaftRole, Replica, ReplicaStatus, ScrubOptions};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::process::clock::unix_ms;
 use rivermark_server::process::shutdown_request::LeadershipTransfer;
@@ -97,6 +97,8 @@ pub struct Machine {
     pub slot_states: Mutex<BTreeMap<ShardId, SlotState>>,
     /// The node's running replicas of stream shards, as last seen. Weak, so that they end with their process.
     running: Mutex<Vec<Weak<Replica>>>,
+    /// Those of its running process.
+    clones: Mutex<Clones>,
     pub disk: Mutex<Disk>,
     pub disk_speed: DiskSpeed,
     pub history: Mutex<HistoryObserver>,
@@ -162,6 +164,7 @@ impl Machine {
             topology: Default::default(),
             slot_states: Mutex::default(),
             running: Mutex::default(),
+            clones: Mutex::default(),
         })
     }
 
@@ -255,6 +258,7 @@ impl Machine {
     pub fn crash(&self, unsynced: CrashOptions) {
         self.disk.lock().crash(unsynced);
         self.exit_reason.lock().take();
+        *self.clones.lock() = Clones::default();
         self.running.lock().clear();
         *self.usage.lock() = Usage::default();
         self.is_stopping.store(false, Ordering::Relaxed);
@@ -271,6 +275,11 @@ impl Machine {
 
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Revokes the clones that keep history files which their shard has retired, as an erasure does.
+    pub fn revoke_pinning_clones(&self) {
+        self.clones.lock().revoke(Need::Erasure);
     }
 
     pub fn usage(&self) -> Usage {
@@ -371,6 +380,7 @@ impl Machine {
     async fn serve(&self, running: &Running, mut configured: Limits) -> anyhow::Result<()> {
         let node = &running.node.data_path;
         let raft = &node.cluster.raft;
+        *self.clones.lock() = raft.clones().clone();
         // Simulated nodes do not measure CPU pressure, and both batching modes must be tested.
         raft.set_cpu_starved(self.id.is_multiple_of(2));
         if self.spec.has(Feature::SlowDisks) {

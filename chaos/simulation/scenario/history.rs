@@ -10,7 +10,7 @@ use rivermark_fs::{FileSystem, Unsynced};
 use rivermark_raft::ReplicaStatus;
 use rivermark_types::ShardId;
 
-use super::{ScenarioResult, expect, is_healthy, leaders, replicas, wait_for};
+use super::{ScenarioResult, TIMEOUT, expect, is_healthy, leaders, replicas, wait_for};
 use crate::history::files::{Frame, HistoryFile};
 use crate::history::power::{PowerCut, Trigger};
 use crate::world::{Repair, World};
@@ -191,23 +191,39 @@ fn rot(
     victims[victim].damaged_files.insert(path);
 }
 
+/// Names the damaged files that still exist.
+fn files_left(world: &World, victims: &[Victim]) -> Vec<String> {
+    let mut left = Vec::new();
+    for victim in victims {
+        let disk = world.machines[victim.machine].files();
+        for path in victim.damaged_files.iter().filter(|path| disk.open(path).is_ok()) {
+            left.push(format!("{} of {}", path.display(), world.name(victim.machine)));
+        }
+    }
+    left
+}
+
 /// Waits until every damaged file is replaced.
 fn await_repair(world: &mut World, victims: &[Victim]) -> ScenarioResult {
+    // The point of an archiver or a follower keeps the replaced files, for minutes if nothing needs their space.
+    let revoke_at = world.now() + TIMEOUT / 2;
     let mut excused = BTreeSet::new();
     loop {
         let is_rebuilt = |world: &World, victim: &Victim| {
             let now = world.machines[victim.machine].replicas();
             now.iter().any(|of| of.shard == victim.status.shard && of.id != victim.status.id)
         };
-        let is_repaired = |world: &World, victim: &Victim| {
-            let disk = world.machines[victim.machine].files();
-            victim.damaged_files.iter().all(|path| disk.open(path).is_err())
-        };
         let rebuilt = expect(world, "every damaged history file is replaced", |world| {
+            if world.now() >= revoke_at {
+                for machine in &world.machines {
+                    machine.revoke_pinning_clones();
+                }
+            }
             let rebuilt = (0..victims.len())
                 .find(|victim| !excused.contains(victim) && is_rebuilt(world, &victims[*victim]));
-            (rebuilt.is_some() || victims.iter().all(|victim| is_repaired(world, victim))).then_some(rebuilt)
-        })?;
+            (rebuilt.is_some() || files_left(world, victims).is_empty()).then_some(rebuilt)
+        });
+        let rebuilt = rebuilt.map_err(|late| format!("{late}\nleft: {:?}", files_left(world, victims)))?;
         let Some(rebuilt) = rebuilt else { return Ok(()) };
         let Victim { machine, status: ReplicaStatus { shard, .. }, ref damaged, .. } = victims[rebuilt];
         let peers = (0..world.machines.len()).filter(|peer| *peer != machine);
