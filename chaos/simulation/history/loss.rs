@@ -255,11 +255,15 @@ impl Loss<'_> {
             };
             if error.contains(REFUSAL) && self.all_report(hosts, REFUSAL) {
                 let mut ids = error.split(' ').filter_map(|word| word.strip_suffix("-0")?.parse().ok());
-                let range = ids.next().zip(ids.next());
-                let is_narrow = |(first, last): &(u64, u64)| {
-                    (RUN_ENTRIES / 2..=LOST).contains(first) && (LOST..=2 * RUN_ENTRIES).contains(last)
-                };
-                return range.filter(is_narrow).with_context(|| format!("XRANGE got {error}"));
+                let is_narrow =
+                    |(first, last): &(u64, u64)| *first >= RUN_ENTRIES / 2 && *last <= 2 * RUN_ENTRIES;
+                let range = ids.next().zip(ids.next()).filter(is_narrow);
+                let (first, last) = range.with_context(|| format!("XRANGE got {error}"))?;
+                if (first..=last).contains(&LOST) {
+                    return Ok((first, last));
+                }
+                // The error has the range in the log, which the leader widens before the shard's next write.
+                ask(&mut client, &["DEL", &format!("{}:missing", self.key)]).await?;
             }
             ensure!(Instant::now() < deadline, "not every replica names the entries; XRANGE got {error}");
             sleep(POLL_PAUSE).await;
