@@ -20,7 +20,7 @@ use rivermark_commands::{
 };
 use rivermark_history::{HistoryWriter, Pin, ShardHistory};
 use rivermark_raft_log::{RaftLog, ShardLog};
-use rivermark_store::StoreError;
+use rivermark_store::{Snapshot, StoreError, VerifiedSnapshot};
 use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::offload;
 use rivermark_types::{BlobId, BlobRef, NodeId, ReplicaId, Roots, ShardId};
@@ -86,6 +86,8 @@ pub struct ReplicaHistory {
     pub(crate) stopping: CancellationToken,
     /// Locked during a write-out.
     pub(crate) writing: tokio::sync::Mutex<()>,
+    /// Shared while a snapshot gets its name.
+    publishing: tokio::sync::RwLock<()>,
     /// Locked while a single blob is repaired, so that its readers fetch it once.
     pub(crate) repairing: tokio::sync::Mutex<()>,
     /// Locked during a collection.
@@ -222,6 +224,7 @@ impl ReplicaHistory {
             replication,
             stopping,
             writing: Default::default(),
+            publishing: Default::default(),
             repairing: Default::default(),
             collecting: tokio::sync::Mutex::default(),
             awaited_image: watch::Sender::default(),
@@ -239,11 +242,24 @@ impl ReplicaHistory {
         history
     }
 
-    /// Returns once no write-out runs. The replica's token must be cancelled.
+    /// Returns once no write-out runs, and no snapshot can get its name any more. The replica's token must be cancelled.
     pub async fn stop(&self) {
         debug_assert!(self.stopping.is_cancelled());
         drop(self.writing.lock().await);
+        drop(self.publishing.write().await);
         self.context.node.count_fresh(self.fresh_bytes.swap(0, Ordering::Relaxed), 0);
+    }
+
+    /// Durably makes a file the replica's latest snapshot. Blocks on the disk.
+    ///
+    /// # Errors
+    /// `Interrupted` if the replica has stopped. Its data may have been removed since, and a successor would start from this snapshot.
+    pub fn publish_snapshot(&self, file: VerifiedSnapshot) -> io::Result<Snapshot> {
+        let publishing = self.publishing.try_read();
+        if publishing.is_err() || self.stopping.is_cancelled() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        Ok(file.publish()?)
     }
 
     /// Records the machine's use of memory and blobs. Must be called after every change of the machine, under its lock.

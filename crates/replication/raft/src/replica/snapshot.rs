@@ -14,6 +14,7 @@ pub(crate) mod scheduler;
 pub(crate) mod sending;
 
 use std::io;
+use std::sync::Arc;
 
 use openraft::alias;
 use rivermark_commands::{MachineKind, StateMachine};
@@ -62,14 +63,15 @@ pub(crate) async fn latest(shard: ShardId, snapshots: SnapshotStore) -> io::Resu
 /// Durably makes this the shard's latest snapshot, and returns the machine in it.
 pub(crate) async fn install(
     kind: MachineKind,
-    history: &ReplicaHistory,
+    history: &Arc<ReplicaHistory>,
     data: SnapshotData,
 ) -> io::Result<Installed> {
     let (snapshot, scanned, fill) = match data {
         SnapshotData::Stored(snapshot) => (snapshot, None, None),
         SnapshotData::Received(received) => {
             let Received { file, roots, fill } = *received;
-            let snapshot = blocking(move || file.publish()).await?;
+            let publisher = Arc::clone(history);
+            let snapshot = offload(move || publisher.publish_snapshot(file)).await??;
             history.unload(snapshot.covered().get()).await;
             (snapshot, Some(roots), Some(fill))
         }

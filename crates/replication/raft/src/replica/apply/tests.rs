@@ -2,12 +2,14 @@ use std::path::Path;
 use std::pin::pin;
 
 use futures_util::{FutureExt, stream};
+use openraft::RaftSnapshotBuilder;
 use rivermark_commands::{Batch, Command, PartBuilder};
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
 use rivermark_history::HistoryStore;
 use rivermark_raft_log::Options;
 use rivermark_tiering::{HistoryContext, NodeHistory};
 use rivermark_types::{Clock, DatabaseIndex, NodeId, SessionId, StreamKey, UnixMillis};
+use tokio_util::sync::CancellationToken;
 
 use crate::clocks::Clocks;
 use crate::replica::apply::*;
@@ -50,6 +52,7 @@ fn history_of(
     log: &RaftLog,
     fs: &SharedFileSystem,
     path: &Path,
+    stopping: CancellationToken,
 ) -> Arc<ReplicaHistory> {
     let files = rivermark_history::Options {
         open_files: 4,
@@ -93,26 +96,47 @@ fn history_of(
         on_lost: Arc::new(|_, _| {}),
         on_fatal: Arc::new(|_, _| {}),
     };
-    ReplicaHistory::start(Arc::clone(cell), context, Box::new(network), Default::default())
+    ReplicaHistory::start(Arc::clone(cell), context, Box::new(network), stopping)
 }
 
-#[tokio::test]
-async fn a_replica_that_catches_up_yields_to_other_tasks() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn applier_in(directory: &Path, stopping: CancellationToken) -> Applier {
     let fs: SharedFileSystem = Arc::new(OsFileSystem);
-    let snapshots = SnapshotStore::open(Arc::clone(&fs), directory.path()).expect("opened");
+    let snapshots = SnapshotStore::open(Arc::clone(&fs), directory).expect("opened");
     let options = Options { segment_bytes: 1 << 16, ..Options::default() };
-    let (log, _) = RaftLog::open(Arc::clone(&fs), directory.path().join("log"), options).expect("opened");
+    let (log, _) = RaftLog::open(Arc::clone(&fs), directory.join("log"), options).expect("opened");
     let observers = Observers {
         effects: Arc::new(NoopSink),
         metadata: Arc::new(|_| {}),
         leadership: Arc::new(|_, _, _| {}),
     };
     let cell = Arc::new(MachineCell::new(rivermark_stream::STREAMS));
-    let applied = cell.applied_next();
-    let history = history_of(&cell, &log, &fs, directory.path());
-    let mut applier =
-        Applier::new(ShardId::new(1), cell, history, snapshots, log, observers, Default::default());
+    let history = history_of(&cell, &log, &fs, directory, stopping);
+    Applier::new(ShardId::new(1), cell, history, snapshots, log, observers, Default::default())
+}
+
+#[tokio::test]
+async fn a_snapshot_that_outlasts_its_replica_leaves_no_file() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let stopping = CancellationToken::new();
+    let mut applier = applier_in(directory.path(), stopping.clone());
+    let mut builders = Vec::new();
+    for index in 0..2 {
+        applier.apply(stream::iter([Ok((entry(index, 1), None))])).await.expect("applied");
+        builders.push(applier.get_snapshot_builder().await);
+    }
+    builders[0].build_snapshot().await.expect("built");
+    stopping.cancel();
+    applier.history.stop().await;
+    builders[1].build_snapshot().await.expect("a stop is no failure");
+    let latest = applier.snapshots.latest(applier.shard).expect("readable");
+    assert_eq!(latest.map(|snapshot| snapshot.covered().get()), Some(0));
+}
+
+#[tokio::test]
+async fn a_replica_that_catches_up_yields_to_other_tasks() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut applier = applier_in(directory.path(), CancellationToken::new());
+    let applied = applier.cell.applied_next();
     // The engine passes each commit separately, without yielding between them.
     let mut applying = pin!(async {
         for index in 0..10 {

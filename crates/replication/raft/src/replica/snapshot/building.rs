@@ -90,7 +90,8 @@ impl SnapshotBuilder {
             }
             // Syncing the file and reading it back take about as long again.
             drop((image, held));
-            Ok(writer.finish()?)
+            let (file, ()) = writer.verify(|_| Ok::<_, io::Error>(()))?;
+            history.publish_snapshot(file)
         };
         let snapshot = offload_low_priority("snapshot", build).await??;
         self.history.remove_copies(covered.get()).await;
