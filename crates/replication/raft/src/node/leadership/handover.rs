@@ -14,6 +14,8 @@ use crate::replica::status::stall::{HANDOVER_AFTER, STALL_REPORTED_AFTER, Stall,
 
 /// A write-out whose operations return sooner than this is busy rather than stuck.
 const HUNG_OPERATION: Duration = Duration::from_secs(1);
+/// The shortest operation that peers announce.
+const SLOW_OPERATION: Duration = Duration::from_millis(500);
 /// A path on which a probe is fast carries at least this much, because the probe takes turns with the log's chunks.
 const FAST_PATH_BYTES_PER_SECOND: u64 = 1 << 20;
 
@@ -94,8 +96,8 @@ pub(crate) enum Handover {
 pub(crate) struct StalledLeader {
     pub(crate) work: Work,
     pub(crate) stalled_for: Duration,
-    /// The age of the oldest operation on its disk.
-    pub(crate) disk_wait: Duration,
+    /// The age of the oldest operation on its disk, and the longest time that one has taken of late.
+    pub(crate) disk: Stall,
     /// How many its shard has.
     pub(crate) voters: usize,
     /// The size of the log entries that it has not applied.
@@ -107,13 +109,14 @@ impl StalledLeader {
     /// replicate to the very node that the balancer would choose.
     pub(crate) fn on_hung_disk(voters: usize) -> Self {
         let stalled_for = STALL_REPORTED_AFTER;
-        let disk_wait = STALL_REPORTED_AFTER;
-        Self { work: Work::Apply, stalled_for, disk_wait, voters, backlog_bytes: 0 }
+        let disk = Stall { current: stalled_for, recent: stalled_for };
+        Self { work: Work::Apply, stalled_for, disk, voters, backlog_bytes: 0 }
     }
 
     /// `followers` are sorted.
     pub(crate) fn decide(&self, followers: &[Follower]) -> Option<Handover> {
-        let Self { work, stalled_for, disk_wait, voters, .. } = *self;
+        let Self { work, stalled_for, voters, .. } = *self;
+        let disk_wait = self.disk.current;
         match work {
             _ if stalled_for < HANDOVER_AFTER => None,
             Work::Commit => {
@@ -128,11 +131,18 @@ impl StalledLeader {
                 let is_faster = |follower: &&Follower| {
                     follower.replica.current.is_zero()
                         && follower.replica.recent.max(follower.disk.current) * 2 <= stalled_for
+                        && !self.shares_slow_disk_with(follower)
                 };
                 let targets: Vec<_> = followers.iter().filter(is_faster).map(|faster| faster.node).collect();
                 (!targets.is_empty()).then_some(Handover::Transfer(targets))
             }
         }
+    }
+
+    /// Whether the stall may be a series of slow operations, which would take as long on this follower's disk.
+    fn shares_slow_disk_with(&self, follower: &Follower) -> bool {
+        (SLOW_OPERATION..HANDOVER_AFTER).contains(&self.disk.recent)
+            && follower.disk.recent * 2 > self.disk.recent
     }
 
     /// Whether a majority could store the log and does not get it, for any reason but a slow network.
@@ -178,7 +188,7 @@ mod tests {
         StalledLeader {
             work,
             stalled_for: ms(stalled_ms),
-            disk_wait: ms(disk_ms),
+            disk: Stall { current: ms(disk_ms), recent: ms(disk_ms) },
             voters: 3,
             backlog_bytes: 0,
         }
@@ -218,6 +228,19 @@ mod tests {
             for work in [Work::Propose, Work::Apply] {
                 assert_eq!(decide(work, stalled_ms, 0, followers), expected, "{case}");
             }
+        }
+    }
+
+    #[test]
+    fn a_leader_whose_slow_operations_add_up_to_a_stall_stays_if_all_disks_are_as_slow() {
+        let between_operations = [0, 0, 0, 500];
+        for (case, stalled_ms, disk_ms, followers, expected) in [
+            ("all disks are slow", 9000, 700, [between_operations; 2], None),
+            ("one is fast", 1500, 700, [between_operations, FAST], to(&[3])),
+            ("its own disk is fast", 1500, 400, [between_operations; 2], to(&[2, 3])),
+            ("its own disk hangs", 1500, 1500, [[0, 0, 0, 3000]; 2], to(&[2, 3])),
+        ] {
+            assert_eq!(decide(Work::Apply, stalled_ms, disk_ms, &followers), expected, "{case}");
         }
     }
 
@@ -269,7 +292,7 @@ mod tests {
             let leader = StalledLeader {
                 work: Work::Commit,
                 stalled_for: Duration::from_secs(stalled_s),
-                disk_wait: Duration::ZERO,
+                disk: Stall::default(),
                 voters: 3,
                 backlog_bytes: backlog_mib << 20,
             };

@@ -62,7 +62,7 @@ impl StallMonitor {
         for replica in replicas {
             let (work, mut stall) = self.sample_replica(replica, hung.as_ref(), peers);
             is_stalled |= work != Some(Work::Commit) && !stall.current.is_zero();
-            self.check_progress(replica, work, stall.current, disk.current, hung.as_ref(), peers);
+            self.check_progress(replica, work, stall.current, disk, hung.as_ref(), peers);
             self.check_reachability(replica, peers);
             let lags = replica.is_known_to_lag();
             replica.is_backlogged.store(
@@ -86,11 +86,11 @@ impl StallMonitor {
         replica: &Arc<Replica>,
         work: Option<Work>,
         stalled_for: Duration,
-        disk_wait: Duration,
+        disk: Stall,
         hung: Option<&PendingOperation>,
         peers: &BTreeMap<NodeId, Condition>,
     ) {
-        if stalled_for < PROBE_AFTER && disk_wait < STALL_REPORTED_AFTER || !replica.is_leader() {
+        if stalled_for < PROBE_AFTER && disk.current < STALL_REPORTED_AFTER || !replica.is_leader() {
             return;
         }
         let mut followers = followers(replica, peers);
@@ -104,9 +104,9 @@ impl StallMonitor {
         let leader = match work {
             Some(work) if stalled_for >= HANDOVER_AFTER => {
                 let backlog_bytes = if work == Work::Commit { replica.backlog_bytes() } else { 0 };
-                StalledLeader { work, stalled_for, disk_wait, voters, backlog_bytes }
+                StalledLeader { work, stalled_for, disk, voters, backlog_bytes }
             }
-            _ if disk_wait >= STALL_REPORTED_AFTER => StalledLeader::on_hung_disk(voters),
+            _ if disk.current >= STALL_REPORTED_AFTER => StalledLeader::on_hung_disk(voters),
             _ => return,
         };
         if let Some(handover) = leader.decide(&followers)
