@@ -15,7 +15,7 @@ use rivermark_workload::{Connection, Nodes};
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::disk::fill_and_delete_values;
-pub use self::memory::check_writes_across_shards;
+pub use self::memory::{ENFORCED_WITHIN, check_writes_across_shards};
 use crate::calls::{RETRY_PAUSE, run_until, send_once};
 use crate::clients::{SimulatedNodes, connect};
 use crate::cluster::memory::MemoryLoad;

@@ -15,7 +15,7 @@ use crate::final_checks::ask;
 
 pub const REFUSAL: &str = "OOM command not allowed";
 /// Longer than it takes nodes to pass a limit on to their shards.
-const ENFORCED_WITHIN: Duration = Duration::from_millis(300);
+pub const ENFORCED_WITHIN: Duration = Duration::from_millis(300);
 
 /// Limits one node after the other, until one leads some shards but not all. Returns a finding if a write bypassed the
 /// limit. `tags` has a hash tag for each shard.

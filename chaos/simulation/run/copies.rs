@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rivermark_control::erasure::Erased;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use super::programs::{ARCHIVER, FOLLOWER};
@@ -31,6 +31,7 @@ pub(super) async fn check_deletions(shared: &Shared) -> Result<()> {
         Limit::Memory.fill_and_delete(machines, || ()).await.context("maxmemory")?;
         limits::wait_until_lifted(machines).await.context("after a list was deleted")?;
         Limit::Memory.remove(machines);
+        sleep(limits::ENFORCED_WITHIN).await;
         if tags.len() > 1 {
             let found = limits::check_writes_across_shards(plan.spec.nodes, &tags).await?;
             shared.findings.borrow_mut().extend(found);
