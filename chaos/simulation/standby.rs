@@ -129,6 +129,7 @@ impl Operator<'_> {
                 exit = Box::pin(self.follow(was_finishing)) => exit?,
             };
             self.sites.disconnect();
+            self.sites.knows_recovery.set(false);
             match exit {
                 Exit::Failed => sleep(RETRY_PAUSE).await,
                 Exit::Finished => return Ok(true),
@@ -174,6 +175,7 @@ impl Operator<'_> {
         let began = Instant::now();
         let mut is_verified = false;
         loop {
+            let follows_recovery = self.run.requests.has_recovered_slots.get();
             let must_stop = self.run.requests.has_recovered_slots.get()
                 && self.has_copy.get()
                 && !self.has_seen_loss.get();
@@ -189,11 +191,13 @@ impl Operator<'_> {
                     continue;
                 }
                 Err(Failure::Point(PointError::Mismatch)) => bail!("the edits do not fit the copy"),
-                Err(Failure::Point(_) | Failure::ForeignPoint | Failure::DivergedPoint) => continue,
+                Err(Failure::Point(_) | Failure::ForeignPoint | Failure::OutdatedNode) => continue,
                 Err(failure) => bail!("the follower has failed with {failure:?}"),
             };
             ensure!(!must_stop, "the follower has copied a point of a source that was recovered");
             self.has_copy.set(true);
+            // Resharding can remove the shards whose losses show the recovery.
+            self.sites.knows_recovery.set(follows_recovery && !self.run.plan.spec.has(Feature::Reshard));
             self.check_copy(&copied).await?;
             is_verified |= copied.is_verified;
             if is_last

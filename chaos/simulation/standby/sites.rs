@@ -30,6 +30,8 @@ pub(super) struct SimulatedSites<'a> {
     /// At the last point.
     pub has_writes_in_transit: Cell<bool>,
     pub withholds_commits: Cell<bool>,
+    /// Whether the running follower has copied a point since the source was recovered.
+    pub knows_recovery: Cell<bool>,
 }
 
 impl<'a> SimulatedSites<'a> {
@@ -41,6 +43,7 @@ impl<'a> SimulatedSites<'a> {
             points: RefCell::default(),
             has_writes_in_transit: Cell::new(false),
             withholds_commits: Cell::new(false),
+            knows_recovery: Cell::new(false),
         }
     }
 
@@ -55,7 +58,7 @@ impl<'a> SimulatedSites<'a> {
 
     /// Returns the nodes to which a subcommand may go.
     ///
-    /// The check for losses avoids the old voters that have missed a recovery. A follower that began with them could not know that they
+    /// Until the follower knows of a recovery, its check for losses avoids the old voters that have missed it. It could not tell that they
     /// are outdated, and a resync would accept their state. Points may come from any node.
     fn nodes(&self, site: Site, subcommand: &[u8]) -> Vec<u64> {
         if site == Site::Standby {
@@ -63,7 +66,8 @@ impl<'a> SimulatedSites<'a> {
         }
         let latest = latest_topology(self.source);
         let is_informed = |machine: &Machine| machine.topology().recoveries().eq(latest.recoveries());
-        let allowed = self.source.iter().filter(|machine| subcommand != b"CHANGES" || is_informed(machine));
+        let allows_any = subcommand != b"CHANGES" || self.knows_recovery.get();
+        let allowed = self.source.iter().filter(|machine| allows_any || is_informed(machine));
         allowed.map(|machine| machine.id).collect()
     }
 

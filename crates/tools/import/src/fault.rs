@@ -129,9 +129,10 @@ impl From<Failure<Self>> for Fault {
             Failure::ForeignPoint => {
                 Self::Unavailable("another cluster has answered at the source's address".to_owned())
             }
-            Failure::DivergedPoint => Self::Unavailable(
-                "some nodes of the source have missed `rivermark cluster recover`: make sure that they can reach the node from which \
-                 the shards were recovered"
+            Failure::OutdatedNode => Self::Unavailable(
+                "a node of the source lacks a recovery or a flush that the follower has seen. After `rivermark cluster recover`, make \
+                 sure that the node from which the shards were recovered is running, and that the others can reach it. If the \
+                 source's disks were restored instead, stop the follower and run it once with --resync"
                     .to_owned(),
             ),
             Failure::NoRoomForFirstPoint { .. } => {
@@ -143,9 +144,15 @@ impl From<Failure<Self>> for Fault {
 
 /// Says why a standby's follower stops after a loss, and what to do.
 pub(crate) fn describe_loss(loss: Loss) -> String {
+    let caution = match loss {
+        Loss::RolledBack { .. } => {
+            ". After `rivermark cluster recover`, first stop the failed nodes, or wait until they are rebuilt"
+        }
+        _ => "",
+    };
     format!(
         "the source may have lost data: {loss}. The standby keeps its copy. To use the copy, run `rivermark promote` there. \
-         To follow the source as it is now, run the import once with --resync"
+         To follow the source as it is now, run the import once with --resync{caution}"
     )
 }
 

@@ -171,6 +171,13 @@ impl Position {
         !self.cursor.indexes.contains_key(&shard) || counters.0.get(&shard) == self.counters.0.get(&shard)
     }
 
+    /// Returns a shard that lacks one of these losses. Either it has missed that flush or recovery, or it was rolled back beyond it.
+    pub(crate) fn shard_without(&self, known: &LossCounters) -> Option<u64> {
+        // A shard that has applied nothing yet knows of no loss.
+        let mut running = self.cursor.indexes.iter().filter(|(_, index)| **index > 0);
+        running.find(|(shard, _)| self.counters.0.get(shard) < known.0.get(shard)).map(|(shard, _)| *shard)
+    }
+
     /// Returns a loss between two positions. This one must answer a request with the cursor of `earlier`.
     pub fn loss_since(&self, earlier: &Self) -> Option<Loss> {
         if self.cluster_id != earlier.cluster_id {
@@ -178,9 +185,10 @@ impl Position {
         }
         let has_gone_back =
             |(shard, index): &(&u64, &u64)| **index > 0 && earlier.cursor.indexes.get(shard) > Some(index);
-        let earlier_index =
-            self.cursor.indexes.iter().find(has_gone_back).map(|(&shard, _)| Loss::RolledBack { shard });
-        self.counters.loss_since(&earlier.counters).or(earlier_index).or(self.rollback)
+        let earlier_index = self.cursor.indexes.iter().find(has_gone_back).map(|(shard, _)| *shard);
+        let gone_back = earlier_index.or(self.shard_without(&earlier.counters));
+        let rollback = gone_back.map(|shard| Loss::RolledBack { shard }).or(self.rollback);
+        self.counters.loss_since(&earlier.counters).or(rollback)
     }
 }
 
@@ -247,6 +255,7 @@ pub(crate) mod tests {
             ("a", Row { losses: &[[0, 6]], ..ROW }, recorded(1)),
             ("a", Row { shard: 3, ..ROW }, recorded(3)),
             ("a", Row { index: 4, ..ROW }, rolled_back),
+            ("a", Row { index: 9, losses: &[], ..ROW }, rolled_back),
             ("a", Row { index: 9, is_rolled_back: true, ..ROW }, rolled_back),
             ("b", ROW, Some(Loss::AddressTaken)),
         ] {

@@ -130,6 +130,12 @@ impl Session {
             self.polls_begun.update(|count| count + 1);
             let earlier = self.position.borrow().clone();
             let position = read_position(sites, &earlier.cursor, self.databases.as_deref()).await?;
+            // Old voters that have missed a recovery answer like this. The source itself has lost nothing then.
+            if position.cluster_id == earlier.cluster_id
+                && position.shard_without(&earlier.counters).is_some()
+            {
+                return Err(Failure::OutdatedNode);
+            }
             match position.loss_since(&earlier) {
                 Some(loss) => self.loss.set(Some(loss)),
                 None => *self.position.borrow_mut() = position,
@@ -151,7 +157,7 @@ impl Session {
         // Old voters that have missed a recovery may still serve, and each request can go to another node.
         let selects = |database| is_selected(self.databases.as_deref(), database);
         if !point.shards.iter().all(|part| self.position.borrow().has_losses_of(part, selects)) {
-            return Err(Failure::DivergedPoint);
+            return Err(Failure::OutdatedNode);
         }
         self.id_for_write(sites).await.map(drop)
     }
@@ -352,13 +358,26 @@ mod tests {
         session.databases = Some(vec![0]);
         for losses in [&[][..], &[[0, 6]], &[[0, 8]]] {
             let verified = run(session.verify_point(&sites, &point("a", Row { losses, ..ROW })));
-            assert!(matches!(verified, Err(Failure::DivergedPoint)), "{losses:?}: {verified:?}");
+            assert!(matches!(verified, Err(Failure::OutdatedNode)), "{losses:?}: {verified:?}");
         }
         let in_other_database = Row { losses: &[[0, 7], [1, 9]], ..ROW };
         let removed = Row { shard: 2, losses: &[[0, 3]], ..ROW };
         for row in [ROW, in_other_database, removed] {
             run(session.verify_point(&sites, &point("a", row))).expect("it has the same losses");
         }
+    }
+
+    #[test]
+    fn a_node_that_lacks_an_accepted_loss_is_not_followed_and_does_not_end_the_session() {
+        let (sites, session) = begin(Start::Continue);
+        for (index, losses) in [(9, &[][..]), (4, &[]), (9, &[[0, 6]])] {
+            let outdated = Row { index, losses, ..ROW };
+            sites.shard.set(outdated);
+            let verified = run(session.verify_point(&sites, &point("a", outdated)));
+            assert!(matches!(verified, Err(Failure::OutdatedNode)), "{outdated:?}: {verified:?}");
+        }
+        sites.shard.set(ROW);
+        run(session.verify_point(&sites, &point("a", ROW))).expect("this node is up to date");
     }
 
     #[test]

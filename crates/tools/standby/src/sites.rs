@@ -39,8 +39,8 @@ pub enum Failure<E> {
     Malformed(Malformed),
     /// A point has come from another cluster, although the source has answered since. The next step tries again.
     ForeignPoint,
-    /// The point and the check for losses have come from different sides of a recovery. The next step tries again.
-    DivergedPoint,
+    /// A node of the source has missed a recovery that another one has shown. The next step tries again.
+    OutdatedNode,
     /// The source may lack data that the standby has. Every later step of the session fails in the same way.
     Loss(Loss),
     /// The standby has a copy that was made key by key, and lacks the room to hold its first point beside that.

@@ -111,7 +111,10 @@ impl Facts {
             return Some(Loss::OtherSource);
         }
         let Some(known) = LossCounters::parse(&copied.losses) else { return Some(Loss::Unresolved) };
-        self.position.counters.loss_since(&known).or(self.position.rollback)
+        // The last follower may have counted the losses of databases that this one does not select.
+        let gone_back = if self.databases.is_none() { self.position.shard_without(&known) } else { None };
+        let rollback = gone_back.map(|shard| Loss::RolledBack { shard }).or(self.position.rollback);
+        self.position.counters.loss_since(&known).or(rollback)
     }
 }
 
