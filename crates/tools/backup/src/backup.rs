@@ -21,7 +21,7 @@ use crate::destination::series::Series;
 use crate::directories::Directories;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
-use crate::remote::{Connect, ConnectFuture, RemoteCluster};
+use crate::remote::{Connect, ConnectFuture, RemoteCluster, check_recoveries};
 use crate::report::{users_and_settings, warn_of_future, warn_of_missing, warn_of_origin};
 use crate::verify::{verify, verify_archive};
 use crate::writer::{BackupSource, Writer};
@@ -91,6 +91,13 @@ async fn back_up_cluster(
         parent.as_ref().filter(|parent| parent.topology.cluster_id() != remote.topology.cluster_id())
     {
         bail!("{} is a backup of another cluster: take a full backup first, without --since", parent.name);
+    }
+    if let Some(parent) = &parent {
+        check_recoveries(
+            &Vec::from_iter(remote.topology.recoveries().cloned()),
+            &parent.topology,
+            &parent.name,
+        )?;
     }
     let name = destination.name.clone();
     let writer = Arc::new(Mutex::new(begin(destination, parent.as_ref())));

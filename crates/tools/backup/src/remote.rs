@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use rivermark_cluster::{Command, Topology};
+use rivermark_cluster::{Command, Recovery, Topology};
 use rivermark_commands::Query;
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::{Load, Merge, MergeResult};
@@ -195,6 +195,22 @@ pub(crate) fn node_error(node: NodeId, status: &Status) -> Status {
     }
 }
 
+/// Checks that the nodes know of the recoveries in the topology of the copy with this name. If only old voters respond, nothing else
+/// shows that they are outdated.
+pub(crate) fn check_recoveries(known: &[Recovery], of_copy: &Topology, name: &str) -> anyhow::Result<()> {
+    for recovery in of_copy.recoveries() {
+        if !known.iter().any(|it| it.shard == recovery.shard && it.term >= recovery.term) {
+            bail!(
+                "{name} is from after the recovery of shard {}, and no node that responds knows of that recovery: start node {}. If the \
+                 cluster's disks were restored from before it, begin a new archive or a new full backup",
+                recovery.shard,
+                recovery.survivor.node()
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Whether retrying cannot help.
 pub(crate) fn is_permanent(status: &Status) -> bool {
     matches!(
@@ -220,5 +236,48 @@ impl RetryTimeout {
         }
         tokio::time::sleep(PAUSE).await;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_cluster::command::{Bootstrap, Recover};
+    use rivermark_cluster::{Machine, Node, NodeState};
+    use rivermark_types::{ReplicaId, ShardId, versions};
+
+    use super::*;
+
+    #[test]
+    fn a_copy_from_after_a_recovery_is_continued_only_by_nodes_that_know_of_it() {
+        let id = NodeId::new(1);
+        let shard = ShardId::new(1);
+        let nodes = vec![Node {
+            id,
+            rpc_address: "a:1".to_owned(),
+            resp_address: "a:2".to_owned(),
+            resp_tls_address: String::new(),
+            http_address: String::new(),
+            state: NodeState::Active,
+        }];
+        let bootstrap = Bootstrap { cluster_id: 7, nodes, shards: 1, replication: 1 };
+        let recovery =
+            Recovery { shard, number: 1, survivor: ReplicaId::new(id, 1), term: 9, ..Recovery::default() };
+        let mut machine = Machine::new();
+        for command in [
+            Command::BootstrapAt { bootstrap, version: versions::PROTOCOL_VERSION },
+            Command::MarkBootstrapped([shard].into()),
+            Command::Recover(Box::new(Recover {
+                recovery: recovery.clone(),
+                replicas: vec![id],
+                latest: None,
+            })),
+        ] {
+            machine.apply(&command).into_result().expect("accepted");
+        }
+        let is_continued = |terms: &[u64]| {
+            let known = Vec::from_iter(terms.iter().map(|&term| Recovery { term, ..recovery.clone() }));
+            check_recoveries(&known, &machine.topology(), "the copy").is_ok()
+        };
+        assert_eq!([&[][..], &[8], &[9], &[10]].map(is_continued), [false, false, true, true]);
     }
 }

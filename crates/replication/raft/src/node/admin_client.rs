@@ -59,8 +59,8 @@ pub enum UnusableNode {
     #[error("node {0} is not responding, or has not joined the cluster")]
     Silent(NodeId),
     #[error(
-        "node {0} has missed `rivermark cluster recover`, and may serve the data from before it: make sure that it can reach the node \
-         from which the shards were recovered"
+        "node {0} has missed `rivermark cluster recover`, and may serve the data from before it: make sure that the node from which \
+         the shards were recovered is running, and that the two can reach each other"
     )]
     MissedRecovery(NodeId),
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use rivermark_cluster::Topology;
 use rivermark_cluster::archive::Inventory;
 use rivermark_commands::point::PointError;
 use rivermark_output::{human, say, say_err};
@@ -30,7 +31,7 @@ use self::state::{Parent, State};
 use super::capture::Capture;
 use super::format::{BadFile, Defect, FullCopy, Header, Part, Previous, Record, Sequence};
 use super::full_copy::FullCopyWriter;
-use super::index::Index;
+use super::index::{Index, read_body, read_part};
 use super::inventory::inventory_to_wire;
 use super::losses::losses_at;
 use super::output::{Conflict, Output, Records, compress};
@@ -39,7 +40,7 @@ use super::source::{Source, point_request};
 use super::store::Store;
 use super::timeline::{Entry, Timeline, sequence_of};
 use crate::clock::now;
-use crate::remote::is_permanent;
+use crate::remote::{check_recoveries, is_permanent};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_INTERVAL: Duration = Duration::from_millis(POINT_IDLE_MS_MAX / 4);
@@ -162,7 +163,32 @@ impl<'a, S: Source> Archiver<'a, S> {
                 last.cluster_id.escape_ascii()
             );
         }
+        self.check_recoveries_in(&entries).await?;
         Ok(entries)
+    }
+
+    /// Fails if the nodes that respond have missed a recovery that the archive has.
+    async fn check_recoveries_in(&self, entries: &[Entry]) -> anyhow::Result<()> {
+        let metadata = self.source.metadata();
+        let headers = || entries.iter().flatten();
+        let Some(epoch) = headers().next_back().map(|last| last.epoch) else { return Ok(()) };
+        if epoch <= metadata.epoch {
+            return Ok(());
+        }
+        // A topology is the last record of the first point that has it.
+        let first = headers().find(|header| header.epoch == epoch).expect("the last one has it").clone();
+        let read_last = move |store: &dyn Store| match (read_body(store, &first)?, first.parts.last()) {
+            (body, Some(part)) if body.is_empty() => read_part(store, first.sequence, *part),
+            (body, _) => Ok(body),
+        };
+        // A file that is damaged or in cold storage must not keep the archiver from storing new ones.
+        let Ok(records) = self.output.with_store(read_last).await else { return Ok(()) };
+        if let Some(Record::Topology(encoded)) = records.last()
+            && let Ok(topology) = Topology::decode(encoded)
+        {
+            check_recoveries(&metadata.recoveries, &topology, &self.options.location)?;
+        }
+        Ok(())
     }
 
     async fn load(&self) -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
-use rivermark_cluster::Topology;
+use rivermark_cluster::{Recovery, Topology};
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::point::{Page, PointError, ReadRequest, Selection};
 use rivermark_output::say_err;
@@ -56,6 +56,7 @@ pub(super) struct Metadata {
     pub epoch: u64,
     pub version: u32,
     pub topology: Bytes,
+    pub recoveries: Vec<Recovery>,
 }
 
 pub(super) struct RemoteSource {
@@ -211,6 +212,7 @@ impl Source for RemoteSource {
             epoch: topology.epoch(),
             version: topology.version(),
             topology: self.encoded.borrow().clone(),
+            recoveries: topology.recoveries().cloned().collect(),
         }
     }
 

@@ -185,7 +185,12 @@ impl Source for Cluster {
     }
 
     fn metadata(&self) -> Metadata {
-        Metadata { epoch: 1, version: versions::PROTOCOL_VERSION, topology: Topology::default().encode() }
+        Metadata {
+            epoch: 1,
+            version: versions::PROTOCOL_VERSION,
+            topology: Topology::default().encode(),
+            recoveries: Vec::new(),
+        }
     }
 
     async fn take(&self, request: &PointRequest) -> anyhow::Result<Point> {
