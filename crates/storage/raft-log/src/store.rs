@@ -248,7 +248,10 @@ impl RaftLog {
         let on_durable = OnDurable::call(move |result| drop(sender.send(result)));
         let shard = Default::default();
         shared.queue.push(|| Job { shard, operation: Operation::RewriteHardStates, on_durable })?;
-        self.handle.commit_inline();
+        // Also during a pause, which only this thread could end.
+        if shared.options.writer == WriterMode::Inline {
+            self.handle.commit_waiting();
+        }
         receiver.recv().map_err(|_| LogFailed::Closed)??;
         let segments: Vec<Arc<Segment>> = {
             let segments = shared.segments.read();
