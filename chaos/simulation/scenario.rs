@@ -35,10 +35,10 @@ use rivermark_checkers::keyspace::PipelineOrder;
 use rivermark_raft::{RaftRole, ReplicaStatus};
 use rivermark_types::{ShardId, versions};
 
-use crate::cluster::ClusterSpec;
+use crate::cluster::{ClusterSpec, Limits};
 use crate::features::Feature;
 use crate::restarts::Restarts;
-use crate::world::{Repair, World};
+use crate::world::{Repair, TICK, World};
 
 /// Lets the shards get entries and snapshots before a scenario begins.
 const WARM_UP: Duration = Duration::from_millis(1_500);
@@ -242,9 +242,20 @@ fn wait(world: &mut World, time: Duration) -> ScenarioResult {
     wait_for(world, time, |_| None::<()>).map(drop)
 }
 
-/// Like [`wait_for`], for something that must happen.
+/// Like [`wait_for`], for something that must happen. The time in which a node has a limit does not count.
 fn expect<T>(world: &mut World, what: &str, poll: impl Fn(&World) -> Option<T>) -> ScenarioResult<T> {
-    wait_for(world, TIMEOUT, poll)?.ok_or_else(|| {
+    let mut left = TIMEOUT;
+    let mut found = poll(world);
+    while found.is_none() && !left.is_zero() {
+        // Nodes refuse writes on purpose then, and that may go on for most of the time.
+        if world.machines.iter().all(|machine| *machine.limits.lock() == Limits::default()) {
+            left = left.saturating_sub(TICK);
+        }
+        world.supervise();
+        world.step()?;
+        found = poll(world);
+    }
+    found.ok_or_else(|| {
         let lines: Vec<String> =
             replicas(world).map(|(index, of)| describe(&world.name(index), &of)).collect();
         format!("timed out after {TIMEOUT:?} waiting until {what}\n{}", lines.join("\n"))
