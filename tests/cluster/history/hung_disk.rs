@@ -81,6 +81,19 @@ fn a_leader_whose_disk_hangs_hands_over_and_stops_in_time() {
     cluster.wait_until_healthy();
 }
 
+#[test]
+fn a_leader_whose_script_waits_for_a_slow_disk_hands_over() {
+    let (cluster, slow) = cluster_with_history();
+    // No single read takes long enough for the disk to count as hung.
+    ok(&mut cluster.connect(slow), "DEBUG SET-DISK-DELAY 400 READ .history");
+    let script = "return redis.call('INCRBY', KEYS[2], #redis.call('XRANGE', KEYS[1], '-', '+'))";
+    let reply = cluster.connect((slow + 1) % NODES).command(&["EVAL", script, "2", "old", "{old}count"]);
+    assert_eq!(reply.expect("a reply"), Reply::Integer(3000));
+    let path = cluster.data().join(format!("node-{}.log", slow + 1));
+    let log = std::fs::read_to_string(path).expect("the node has a log");
+    assert!(log.contains("the leader has stalled"), "{log}");
+}
+
 /// A cluster in which one follower of the shard applies nothing.
 struct StalledFollower {
     cluster: Cluster,

@@ -144,7 +144,7 @@ impl StallMonitor {
         hung: Option<&PendingOperation>,
         peers: &BTreeMap<NodeId, Condition>,
     ) -> (Option<Work>, Stall) {
-        let (work, applied_next) = replica.next_work();
+        let (work, applied_next) = replica.next_work(self.disk.is_reading());
         let position = work.map(|_| applied_next);
         let stall = replica.stalls.lock().timer.sample(position, work == Some(Work::Commit), self.tick);
         let preflight = replica.proposals.preflight.lock().filter(|_| !replica.history.is_advancing());

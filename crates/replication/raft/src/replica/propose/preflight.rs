@@ -4,11 +4,11 @@
 //! tried on a copy of the machine. A batch with scripts always is, which replaces them by their writes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rivermark_commands::script::KillSwitch;
 use rivermark_commands::{
     BlobResult, Blobs, EvaluatedBatch, InFlight, MissingBlob, PrefetchPlan, ScriptRunner, StateMachine,
     Substitute, Tiered, Unreadable,
@@ -17,9 +17,10 @@ use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::{drop_in_background, offload, spawn};
 use rivermark_tiering::Fetcher;
 use rivermark_tiering::{EntryBlobs, MachineCell, ReplicaHistory};
+use rivermark_types::BlobRef;
 use tokio::time::{Instant, timeout};
 
-use crate::replica::propose::queue::ProposeQueue;
+use crate::replica::propose::queue::{ProposeQueue, ScriptRun};
 
 /// All writes to the shard wait for a repair. One that takes longer goes on in the background.
 const REPAIR_TIMEOUT: Duration = Duration::from_millis(250);
@@ -79,18 +80,46 @@ impl Drop for RunningCheck {
 struct RunningScripts(Arc<ProposeQueue>);
 
 impl RunningScripts {
-    fn begin(queue: Arc<ProposeQueue>, kill_switch: Arc<KillSwitch>) -> Self {
-        *queue.running_scripts.lock() = Some((Instant::now(), kill_switch));
+    fn begin(queue: Arc<ProposeQueue>, run: Arc<ScriptRun>) -> Self {
+        *queue.running_scripts.lock() = Some(run);
         Self(queue)
     }
 }
 
 impl Drop for RunningScripts {
     fn drop(&mut self) {
-        if let Some((since, kill_switch)) = self.0.running_scripts.lock().take() {
-            *self.0.script_time.lock() += since.elapsed();
-            kill_switch.cancel();
+        if let Some(run) = self.0.running_scripts.lock().take() {
+            *self.0.script_time.lock() += run.since.elapsed();
+            run.kill_switch.cancel();
         }
+    }
+}
+
+/// Passes reads on to `source`, and notes those that go to the disk.
+struct ScriptBlobs<'a> {
+    source: &'a dyn Blobs,
+    run: &'a ScriptRun,
+}
+
+impl Blobs for ScriptBlobs<'_> {
+    fn cached(&self, blob: BlobRef) -> Option<Bytes> {
+        self.source.cached(blob)
+    }
+
+    fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
+        if let Some(bytes) = self.cached(blob) {
+            return Ok(bytes);
+        }
+        self.run.has_read_from_disk.store(true, Ordering::Relaxed);
+        self.source.get(blob)
+    }
+
+    fn index_bytes_max(&self) -> u64 {
+        self.source.index_bytes_max()
+    }
+
+    fn note_progress(&self) {
+        self.source.note_progress();
     }
 }
 
@@ -210,16 +239,21 @@ impl Preflight {
             }
         }
         let runner = self.scripts.clone()?;
-        let kill_switch = Arc::default();
-        let _running = RunningScripts::begin(Arc::clone(&self.queue), Arc::clone(&kill_switch));
+        let script_run = Arc::new(ScriptRun {
+            since: Instant::now(),
+            kill_switch: Arc::default(),
+            has_read_from_disk: AtomicBool::new(false),
+        });
+        let _running = RunningScripts::begin(Arc::clone(&self.queue), Arc::clone(&script_run));
         if self.kept_since.elapsed() > KEPT_COPY_AGE_MAX {
             self.drop_kept_copy();
         }
         let kept = Mutex::new(self.kept.take());
-        let evaluated = self.try_on_fork(Arc::new(move |fork, earlier, unreadable, blobs| {
+        let evaluated = self.try_on_fork(Arc::new(move |fork, earlier, unreadable, source| {
+            let blobs = &ScriptBlobs { source, run: &script_run };
             let kept = kept.lock().take();
             let run = |machine: &dyn StateMachine| {
-                runner.evaluate(machine, &payload, unreadable, blobs, &kill_switch).map(Some)
+                runner.evaluate(machine, &payload, unreadable, blobs, &script_run.kill_switch).map(Some)
             };
             if earlier.is_empty() || mutants::is_on(Mutant::AcceptMisplacedScript) {
                 return run(fork);

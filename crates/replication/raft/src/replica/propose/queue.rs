@@ -66,10 +66,17 @@ pub(crate) struct ProposeQueue {
     pub(crate) preflight: Mutex<Option<u64>>,
     /// Locked for writing from before scripts run until their batch is proposed. A checkpoint in between would make them run again.
     pub(crate) checkpoint_gate: tokio::sync::RwLock<()>,
-    /// Since when the scripts of a batch run. They have a limit of their own, so a leader that runs them is not stalled.
-    pub(crate) running_scripts: Mutex<Option<(Instant, Arc<KillSwitch>)>>,
+    pub(crate) running_scripts: Mutex<Option<Arc<ScriptRun>>>,
     /// The time spent on scripts, until it is taken.
     pub(crate) script_time: Mutex<Duration>,
+}
+
+/// The evaluation of a batch with scripts.
+pub(crate) struct ScriptRun {
+    pub(crate) since: Instant,
+    pub(crate) kill_switch: Arc<KillSwitch>,
+    /// Whether the scripts, or other commands of their batch, have needed a blob that was not cached.
+    pub(crate) has_read_from_disk: AtomicBool,
 }
 
 #[derive(Default)]
@@ -166,9 +173,12 @@ impl ProposeQueue {
     }
 
     /// Whether anything is in flight, or waits although writes are not paused.
-    pub(crate) fn has_work(&self) -> bool {
-        if self.running_scripts.lock().is_some() {
-            return false;
+    ///
+    /// Scripts have a time limit of their own, and would compute as long on any node. So they count only while they may be waiting for
+    /// this node's disk.
+    pub(crate) fn has_work(&self, is_disk_reading: bool) -> bool {
+        if let Some(run) = &*self.running_scripts.lock() {
+            return is_disk_reading && run.has_read_from_disk.load(Ordering::Relaxed);
         }
         let state = self.state.lock();
         !state.in_flight.is_empty()
