@@ -35,6 +35,8 @@ const SMALL_REQUEST_BLOBS_MAX: usize = 256;
 const GAPS_MAX: usize = 1 << 20;
 /// How long a peer may take for each message. Before the first, it may have to write out.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a receiver that lacks nothing tells the sender of a snapshot that it is still at work. The sender waits for a minute.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the other replicas said about blobs that none of them has sent.
 #[derive(Clone, Copy, Debug)]
@@ -223,6 +225,7 @@ impl<'a> Fetcher<'a> {
         let blocks_of = self.history.cell.kind.blocks_of;
         let mut marker = offload(move || Marker::new(roots, after, blocks_of)).await.map_err(internal)?;
         let mut gaps = Gaps { blobs: BTreeSet::new(), is_certain: true, waited: Duration::ZERO };
+        let mut keepalive_at = Instant::now();
         while gaps.is_certain || purpose == Purpose::Repair {
             let files = Arc::clone(&self.history.files);
             let marking =
@@ -239,8 +242,9 @@ impl<'a> Fetcher<'a> {
                 break;
             };
             match purpose {
-                Purpose::Fill(sender) if missing.is_empty() => {
-                    drop(self.fetch_from(sender, Vec::new(), &mut BTreeSet::new(), purpose).await)
+                Purpose::Fill(sender) if missing.is_empty() && Instant::now() >= keepalive_at => {
+                    drop(self.fetch_from(sender, Vec::new(), &mut BTreeSet::new(), purpose).await);
+                    keepalive_at = Instant::now() + KEEPALIVE_INTERVAL;
                 }
                 Purpose::Fill(_) | Purpose::Provisional => {}
                 _ => {
