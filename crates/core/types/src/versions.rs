@@ -129,3 +129,5 @@ pub const FIELD_DEADLINES: u32 = 12;
 pub const REDIS_8_VALUES: u32 = 12;
 /// A leader answers read-only scripts as queries.
 pub const READ_SCRIPTS: u32 = 12;
+/// A change to a group's consumers makes the group forget the skipped ids that have left the stream.
+pub const TRIMMED_SKIPS: u32 = 12;

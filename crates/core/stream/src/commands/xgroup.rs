@@ -168,15 +168,24 @@ fn with_group(
 ) -> Outcome {
     let watchers = change.metadata_watchers();
     let now = change.stamp;
+    let trims_skips = change.version() >= versions::TRIMMED_SKIPS;
     let target = GroupRef { key: target.key.clone(), group: target.group.clone() };
     let mut stream = match stream_of(change, &target) {
         Ok(stream) => stream,
         Err(rejection) => return Outcome::Rejected(rejection),
     };
+    let first_id = stream.first_id();
     let Some(mut group) = stream.group_mut(&target.group) else {
         return Outcome::Rejected(no_group(&target));
     };
     let (outcome, touched) = act(&mut group);
+    // Otherwise a group whose consumers come and go would grow, although its stream does not.
+    if trims_skips
+        && matches!(touched, Touched::Yes)
+        && let Some(account) = &mut group.account
+    {
+        account.keep_skipped(first_id, EntryId::MAX);
+    }
     drop(group);
     if matches!(touched, Touched::Yes) {
         stream.schedule_sweep(now);

@@ -1,8 +1,8 @@
 //! What each command books.
 
-use rivermark_commands::Command;
 use rivermark_commands::command::QueueCommand;
-use rivermark_types::versions;
+use rivermark_commands::{Command, NoBlobs};
+use rivermark_types::{UnixMillis, versions};
 
 use crate::queues::shards::Shards;
 use crate::text::key;
@@ -48,6 +48,26 @@ fn a_stored_group_starts_from_its_open_entries_and_finds_its_dead_letters() {
     assert_eq!(shards.redrive("{j}new", "dead"), 1);
     shards.wait(100);
     assert_eq!(shards.account("{j}new g"), (6, [0, 5, 0, 0, 1]));
+}
+
+#[test]
+fn a_group_whose_consumers_come_and_go_remembers_only_the_skipped_ids_that_its_stream_has() {
+    for (version, first_skipped) in [(versions::TRIMMED_SKIPS - 1, 1), (versions::TRIMMED_SKIPS, 91)] {
+        let mut shards = Shards::at_version(version);
+        shards.ok("XGROUP CREATE j g 0 MKSTREAM");
+        for ms in 1..=100 {
+            shards.run(&format!("XADD j MAXLEN 10 {ms} n 1"));
+            shards.read("a", 1);
+            assert_eq!(shards.integer("XGROUP DELCONSUMER j g a"), 1);
+        }
+        let key = key("j");
+        let stream = shards.both[0]
+            .fresh
+            .view_of(&key, UnixMillis::new(shards.now), &NoBlobs)
+            .expect("the stream exists");
+        let skipped = stream.groups().flat_map(|group| group.skipped()).map(|(first, _)| first.ms);
+        assert_eq!(Vec::from_iter(skipped), Vec::from_iter(first_skipped..=100), "version {version}");
+    }
 }
 
 #[test]
