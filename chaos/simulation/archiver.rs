@@ -85,11 +85,13 @@ pub async fn run(
     }
     let latest = archiver.check_points()?;
     archiver.restore_latest(&latest).await?;
-    let is_killed: bool = rand::random();
+    // Each start reads the chain back, so only an archiver that keeps running has to find the damage in a listing.
+    let is_killed = rand::random_ratio(1, 3);
+    let is_late = !is_killed && rand::random_ratio(2, 3);
     tokio::select! {
         biased;
         never = archiver.supervise(|| is_killed && !archiver.is_loss_known()) => match never {},
-        result = archiver.damage_and_recover() => result?,
+        result = archiver.damage_and_recover(is_late) => result?,
     }
     let operator = operator(restorer.cluster_id, restorer.nodes);
     while operator.propose(&Command::Archive(ArchiveChange::Forget)).await.is_err() {
@@ -158,10 +160,10 @@ impl Archiver<'_> {
     }
 
     /// Damages the latest point, and acknowledges the loss as an operator would. Returns once the archive is healthy again.
-    async fn damage_and_recover(&self) -> Result<()> {
+    async fn damage_and_recover(&self, is_late: bool) -> Result<()> {
         let earlier = self.archive.point_count();
         wait_until(|| self.archive.point_count() > earlier).await;
-        if rand::random_ratio(1, 3) {
+        if is_late {
             sleep(FIRST_SCRUB_WITHIN).await;
         }
         let name = self.archive.damage();
