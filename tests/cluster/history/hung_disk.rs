@@ -15,6 +15,8 @@ use super::stream::{Stream, ok, save};
 use super::{MIB, NODES, leader, start};
 
 const HANG: &str = "DEBUG SET-DISK-DELAY 3600000";
+/// No single read takes long enough for the disk to count as hung, but a hundred of them are a stall.
+const SLOW_READS: &str = "DEBUG SET-DISK-DELAY 50 READ .history";
 const READ_OLD_ENTRIES: &str = "XREADGROUP GROUP g c COUNT 100 STREAMS old >";
 
 /// A cluster with entries that are only in files, and the node that leads their shard.
@@ -81,17 +83,32 @@ fn a_leader_whose_disk_hangs_hands_over_and_stops_in_time() {
     cluster.wait_until_healthy();
 }
 
+/// Runs a script that reads all old entries, and returns how often leaders have handed over because they were stalled.
+fn handovers_during_script(cluster: &Cluster) -> usize {
+    let script = "return redis.call('INCRBY', KEYS[2], #redis.call('XRANGE', KEYS[1], '-', '+'))";
+    let reply = cluster.connect(0).command(&["EVAL", script, "2", "old", "{old}count"]);
+    assert_eq!(reply.expect("a reply"), Reply::Integer(3000));
+    let handovers = |node: u16| {
+        let path = cluster.data().join(format!("node-{}.log", node + 1));
+        std::fs::read_to_string(path).expect("the node has a log").matches("the leader has stalled").count()
+    };
+    (0..NODES).map(handovers).sum()
+}
+
 #[test]
 fn a_leader_whose_script_waits_for_a_slow_disk_hands_over() {
     let (cluster, slow) = cluster_with_history();
-    // No single read takes long enough for the disk to count as hung.
-    ok(&mut cluster.connect(slow), "DEBUG SET-DISK-DELAY 400 READ .history");
-    let script = "return redis.call('INCRBY', KEYS[2], #redis.call('XRANGE', KEYS[1], '-', '+'))";
-    let reply = cluster.connect((slow + 1) % NODES).command(&["EVAL", script, "2", "old", "{old}count"]);
-    assert_eq!(reply.expect("a reply"), Reply::Integer(3000));
-    let path = cluster.data().join(format!("node-{}.log", slow + 1));
-    let log = std::fs::read_to_string(path).expect("the node has a log");
-    assert!(log.contains("the leader has stalled"), "{log}");
+    ok(&mut cluster.connect(slow), SLOW_READS);
+    assert_eq!(handovers_during_script(&cluster), 1);
+}
+
+#[test]
+fn a_script_ends_at_the_second_leader_if_all_disks_read_slowly() {
+    let (cluster, _) = cluster_with_history();
+    for node in 0..NODES {
+        ok(&mut cluster.connect(node), SLOW_READS);
+    }
+    assert_eq!(handovers_during_script(&cluster), 1);
 }
 
 /// A cluster in which one follower of the shard applies nothing.

@@ -712,7 +712,7 @@ impl Replica {
     }
 
     /// What the replica has to do next, if anything, and the index after that of the last applied log entry.
-    pub(crate) fn next_work(&self, is_disk_reading: bool) -> (Option<Work>, u64) {
+    pub(crate) fn next_work(&self) -> (Option<Work>, u64) {
         let applied_next = *self.cell.applied_next.borrow();
         let (committed, last) = {
             let metrics = self.raft.metrics();
@@ -725,7 +725,7 @@ impl Replica {
             () if committed >= Some(applied_next) => Some(Work::Apply),
             () if !self.is_leader() => None,
             () if last >= Some(applied_next) => Some(Work::Commit),
-            () => self.proposals.has_work(is_disk_reading).then_some(Work::Propose),
+            () => self.proposals.has_work().then_some(Work::Propose),
         };
         (work, applied_next)
     }

@@ -93,10 +93,6 @@ impl DiskMonitor {
         self.0.lock().pending.values().next().cloned()
     }
 
-    pub fn is_reading(&self) -> bool {
-        self.0.lock().pending.values().any(|pending| pending.operation == Operation::Read)
-    }
-
     /// The duration of the longest operation that has ended since the last call, or is still pending.
     pub fn take_longest(&self) -> Duration {
         let mut state = self.0.lock();

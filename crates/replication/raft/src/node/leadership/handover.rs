@@ -96,6 +96,8 @@ pub(crate) enum Handover {
 pub(crate) struct StalledLeader {
     pub(crate) work: Work,
     pub(crate) stalled_for: Duration,
+    /// Whether it has had stalls ever since it took over from a stalled leader.
+    pub(crate) is_inherited: bool,
     /// The age of the oldest operation on its disk, and the longest time that one has taken of late.
     pub(crate) disk: Stall,
     /// How many its shard has.
@@ -110,7 +112,7 @@ impl StalledLeader {
     pub(crate) fn on_hung_disk(voters: usize) -> Self {
         let stalled_for = STALL_REPORTED_AFTER;
         let disk = Stall { current: stalled_for, recent: stalled_for };
-        Self { work: Work::Apply, stalled_for, disk, voters, backlog_bytes: 0 }
+        Self { work: Work::Apply, stalled_for, is_inherited: false, disk, voters, backlog_bytes: 0 }
     }
 
     /// `followers` are sorted.
@@ -127,6 +129,9 @@ impl StalledLeader {
             }
             // Producers are faster than the disk, and the next leader would have to hold them back too.
             Work::WriteOut if disk_wait < HUNG_OPERATION && stalled_for < STALL_REPORTED_AFTER => None,
+            // Only a leader reads for a batch or runs its scripts, so followers look fast even if their disks are as slow. The
+            // predecessor has shown that, and each further handover would begin the work again.
+            Work::Propose if self.is_inherited && disk_wait < STALL_REPORTED_AFTER => None,
             Work::Propose | Work::Apply | Work::WriteOut => {
                 let is_faster = |follower: &&Follower| {
                     follower.replica.current.is_zero()
@@ -188,6 +193,7 @@ mod tests {
         StalledLeader {
             work,
             stalled_for: ms(stalled_ms),
+            is_inherited: false,
             disk: Stall { current: ms(disk_ms), recent: ms(disk_ms) },
             voters: 3,
             backlog_bytes: 0,
@@ -245,6 +251,19 @@ mod tests {
     }
 
     #[test]
+    fn a_leader_that_prepares_a_batch_as_slowly_as_its_predecessor_stays_unless_its_disk_hangs() {
+        let hands_over = |(work, disk_ms)| {
+            let disk = Stall { current: Duration::from_millis(disk_ms), ..Stall::default() };
+            let stalled_for = Duration::from_secs(60);
+            StalledLeader { work, stalled_for, is_inherited: true, disk, voters: 3, backlog_bytes: 0 }
+                .decide(&sorted(&[FAST, FAST]))
+                .is_some()
+        };
+        let cases = [(Work::Propose, 300), (Work::Propose, 4900), (Work::Propose, 5000), (Work::Apply, 300)];
+        assert_eq!(cases.map(hands_over), [false, false, true, true]);
+    }
+
+    #[test]
     fn a_leader_on_a_hung_disk_hands_over_to_any_replica_on_a_working_one() {
         let lagging = [0, 2000, 0, 0];
         let hung = [0, 0, 30_000, 30_000];
@@ -292,6 +311,7 @@ mod tests {
             let leader = StalledLeader {
                 work: Work::Commit,
                 stalled_for: Duration::from_secs(stalled_s),
+                is_inherited: false,
                 disk: Stall::default(),
                 voters: 3,
                 backlog_bytes: backlog_mib << 20,

@@ -104,7 +104,8 @@ impl StallMonitor {
         let leader = match work {
             Some(work) if stalled_for >= HANDOVER_AFTER => {
                 let backlog_bytes = if work == Work::Commit { replica.backlog_bytes() } else { 0 };
-                StalledLeader { work, stalled_for, disk, voters, backlog_bytes }
+                let is_inherited = replica.stalls.lock().is_inherited;
+                StalledLeader { work, stalled_for, is_inherited, disk, voters, backlog_bytes }
             }
             _ if disk.current >= STALL_REPORTED_AFTER => StalledLeader::on_hung_disk(voters),
             _ => return,
@@ -144,7 +145,7 @@ impl StallMonitor {
         hung: Option<&PendingOperation>,
         peers: &BTreeMap<NodeId, Condition>,
     ) -> (Option<Work>, Stall) {
-        let (work, applied_next) = replica.next_work(self.disk.is_reading());
+        let (work, applied_next) = replica.next_work();
         let position = work.map(|_| applied_next);
         let stall = replica.stalls.lock().timer.sample(position, work == Some(Work::Commit), self.tick);
         let preflight = replica.proposals.preflight.lock().filter(|_| !replica.history.is_advancing());
@@ -169,6 +170,8 @@ impl StallMonitor {
         let stalled = peers.iter().filter(|(_, of)| !of.stalls.of_shard(replica.shard).current.is_zero());
         let mut stalls = replica.stalls.lock();
         stalls.led_for = led_for;
+        let goes_on = !led_for.is_zero() && stall.recent >= HANDOVER_AFTER;
+        stalls.is_inherited = goes_on && (stalls.is_inherited || waited > stall.current);
         stalls.report = report;
         stalls.peers = stalled.map(|(node, _)| *node).collect();
         (work, stall)

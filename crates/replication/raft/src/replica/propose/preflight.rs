@@ -95,10 +95,23 @@ impl Drop for RunningScripts {
     }
 }
 
-/// Passes reads on to `source`, and notes those that go to the disk.
+/// Passes reads on to `source`. The scripts count as computing while this exists, except during those reads.
 struct ScriptBlobs<'a> {
     source: &'a dyn Blobs,
     run: &'a ScriptRun,
+}
+
+impl<'a> ScriptBlobs<'a> {
+    fn new(source: &'a dyn Blobs, run: &'a ScriptRun) -> Self {
+        run.is_computing.store(true, Ordering::Relaxed);
+        Self { source, run }
+    }
+}
+
+impl Drop for ScriptBlobs<'_> {
+    fn drop(&mut self) {
+        self.run.is_computing.store(false, Ordering::Relaxed);
+    }
 }
 
 impl Blobs for ScriptBlobs<'_> {
@@ -107,11 +120,10 @@ impl Blobs for ScriptBlobs<'_> {
     }
 
     fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
-        if let Some(bytes) = self.cached(blob) {
-            return Ok(bytes);
-        }
-        self.run.has_read_from_disk.store(true, Ordering::Relaxed);
-        self.source.get(blob)
+        self.run.is_computing.store(false, Ordering::Relaxed);
+        let read = self.source.get(blob);
+        self.run.is_computing.store(true, Ordering::Relaxed);
+        read
     }
 
     fn index_bytes_max(&self) -> u64 {
@@ -242,7 +254,7 @@ impl Preflight {
         let script_run = Arc::new(ScriptRun {
             since: Instant::now(),
             kill_switch: Arc::default(),
-            has_read_from_disk: AtomicBool::new(false),
+            is_computing: AtomicBool::new(false),
         });
         let _running = RunningScripts::begin(Arc::clone(&self.queue), Arc::clone(&script_run));
         if self.kept_since.elapsed() > KEPT_COPY_AGE_MAX {
@@ -250,7 +262,7 @@ impl Preflight {
         }
         let kept = Mutex::new(self.kept.take());
         let evaluated = self.try_on_fork(Arc::new(move |fork, earlier, unreadable, source| {
-            let blobs = &ScriptBlobs { source, run: &script_run };
+            let blobs = &ScriptBlobs::new(source, &script_run);
             let kept = kept.lock().take();
             let run = |machine: &dyn StateMachine| {
                 runner.evaluate(machine, &payload, unreadable, blobs, &script_run.kill_switch).map(Some)

@@ -75,8 +75,8 @@ pub(crate) struct ProposeQueue {
 pub(crate) struct ScriptRun {
     pub(crate) since: Instant,
     pub(crate) kill_switch: Arc<KillSwitch>,
-    /// Whether the scripts, or other commands of their batch, have needed a blob that was not cached.
-    pub(crate) has_read_from_disk: AtomicBool,
+    /// False while the scripts, or other commands of their batch, wait for a thread or a blob.
+    pub(crate) is_computing: AtomicBool,
 }
 
 #[derive(Default)]
@@ -174,11 +174,10 @@ impl ProposeQueue {
 
     /// Whether anything is in flight, or waits although writes are not paused.
     ///
-    /// Scripts have a time limit of their own, and would compute as long on any node. So they count only while they may be waiting for
-    /// this node's disk.
-    pub(crate) fn has_work(&self, is_disk_reading: bool) -> bool {
+    /// Scripts have a time limit of their own, and would compute as long on any node. So they count only while they wait.
+    pub(crate) fn has_work(&self) -> bool {
         if let Some(run) = &*self.running_scripts.lock() {
-            return is_disk_reading && run.has_read_from_disk.load(Ordering::Relaxed);
+            return !run.is_computing.load(Ordering::Relaxed);
         }
         let state = self.state.lock();
         !state.in_flight.is_empty()

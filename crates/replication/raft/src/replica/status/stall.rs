@@ -63,6 +63,8 @@ pub(crate) struct Stalls {
     pub(crate) preflight_timer: StallTimer,
     /// Zero on a follower.
     pub(crate) led_for: Duration,
+    /// Whether this leader has had stalls ever since it took over from a stalled one.
+    pub(crate) is_inherited: bool,
     /// How long a majority has been unable to forward commands to this leader.
     pub(crate) unreachable_for: Duration,
     pub(crate) report: Option<StallReport>,
