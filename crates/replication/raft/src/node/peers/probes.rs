@@ -32,6 +32,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const SUCCESS_HOLDS: Duration = Duration::from_secs(1);
 /// Long enough for a leader to act on it. A probe that does not get through holds up the small messages behind it.
 const FAILURE_HOLDS: Duration = Duration::from_secs(6);
+/// If the next probe begins within this time of a failure, the path counts as broken until that probe returns. A probe takes seconds to
+/// fail, so the failures that different nodes report might otherwise never hold at the same time.
+const FAILURE_RESUMES_WITHIN: Duration = Duration::from_secs(10);
 
 /// What is known about the path to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,11 +51,13 @@ pub(crate) struct Probes {
     view: Arc<ClusterView>,
     /// The peers that are being probed, or whose result still holds.
     paths: Mutex<BTreeMap<NodeId, Path>>,
+    /// When the last probe of a peer has failed, until the next begins.
+    failed_at: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Probes {
     pub(crate) fn new(peers: Arc<Peers>, view: Arc<ClusterView>) -> Self {
-        Self { peers, view, paths: Mutex::default() }
+        Self { peers, view, paths: Mutex::default(), failed_at: Mutex::default() }
     }
 
     pub(crate) fn path_to(&self, peer: NodeId) -> Path {
@@ -63,7 +68,9 @@ impl Probes {
     pub(crate) fn request(self: &Arc<Self>, peer: NodeId) {
         let mut paths = self.paths.lock();
         if !paths.contains_key(&peer) && self.view.peers.is_up(peer) {
-            paths.insert(peer, Path::Unknown);
+            let failed_at = self.failed_at.lock().remove(&peer);
+            let has_just_failed = failed_at.is_some_and(|at| at.elapsed() < FAILURE_RESUMES_WITHIN);
+            paths.insert(peer, if has_just_failed { Path::Broken } else { Path::Unknown });
             spawn(Arc::clone(self).run(peer));
         }
     }
@@ -73,7 +80,9 @@ impl Probes {
         // A peer that is down counts as unreachable anyway, and may come back as a new process.
         tokio::select! {
             () = self.probe_and_hold(peer) => {}
-            _ = up.wait_for(|up| !up.contains(&peer)) => {}
+            _ = up.wait_for(|up| !up.contains(&peer)) => {
+                self.failed_at.lock().remove(&peer);
+            }
         }
         self.paths.lock().remove(&peer);
     }
@@ -86,13 +95,13 @@ impl Probes {
                 tracing::warn!(%peer, reason = status.message(), "the peer responds to pings, but a larger message does not get through; \
                     check the MTU and the firewalls between the two nodes");
                 self.paths.lock().insert(peer, Path::Broken);
+                self.failed_at.lock().insert(peer, Instant::now());
                 return sleep(FAILURE_HOLDS).await;
             }
             sleep(RETRY_INTERVAL).await;
         }
-        if began.elapsed() < FAST_WITHIN {
-            self.paths.lock().insert(peer, Path::Fast);
-        }
+        let path = if began.elapsed() < FAST_WITHIN { Path::Fast } else { Path::Unknown };
+        self.paths.lock().insert(peer, path);
         sleep(SUCCESS_HOLDS).await;
     }
 }
