@@ -200,7 +200,7 @@ const MUTANTS: [(&str, &str, &str); 87] = [
     ("show-before-commit", "880", "standby"),
     ("archive-comparison-as-changes", "890", "archiver"),
     ("restore-without-completion", "890", "archiver"),
-    ("ignore-archive-sizes", "905", "archiver"),
+    ("ignore-archive-sizes", "907", "archiver"),
     ("join-again", "1", "restores+backups"),
     ("revoke-no-clone", "8", "archiver+tight-disk"),
     ("back-up-visible-keys", "880", "standby"),
