@@ -12,13 +12,12 @@ const MANUAL: &str = include_str!("../../docs/reference/findings.md");
 /// Waits until the status and the log of `node` report the finding `what`.
 fn wait_until_reported(cluster: &Cluster, node: u16, health: &str, what: &str) {
     assert!(MANUAL.contains(what), "docs/reference/findings.md does not mention: {what}");
-    let log = cluster.data().join(format!("node-{}.log", node + 1));
     cluster.wait_until(what, |cluster| {
         let status = cluster.status(node);
         let findings = status["findings"].as_array().expect("a list");
         let is_reported =
             findings.iter().any(|finding| finding["what"].as_str().unwrap_or_default().contains(what));
-        status["health"] == health && is_reported && fs::read_to_string(&log).expect("a log").contains(what)
+        status["health"] == health && is_reported && cluster.log(node).contains(what)
     });
 }
 

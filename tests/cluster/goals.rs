@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rivermark_tests::cluster::{ExtraNode, binary, http_get};
 use rivermark_tests::{Cluster, Connection};
@@ -212,15 +212,20 @@ fn a_shard_without_a_majority_takes_no_other_node_out_of_service() {
 #[test]
 fn leaders_are_spread_at_once_and_users_are_sent_only_when_they_change() {
     let cluster = Cluster::start(3, 30);
-    let started = Instant::now();
     cluster.wait_until("leaders are even", |cluster| {
         let led = |node: &Value| {
             node["leads"].as_array().map(|leads| leads.iter().filter(|shard| **shard != 0).count())
         };
         cluster.status(0)["nodes"].as_array().expect("nodes").iter().all(|node| led(node) == Some(10))
     });
-    // One after another, twenty transfers take forty seconds.
-    assert!(started.elapsed() < Duration::from_secs(20));
+    // One after another, the transfers of a node would be two seconds apart.
+    let has_transferred_at_once = |node| {
+        let log = cluster.log(node);
+        let transfers = log.lines().filter(|line| line.contains("transferring leadership to balance"));
+        let seconds: Vec<_> = transfers.map(|line| line.split('.').next()).collect();
+        seconds.windows(2).any(|pair| pair[0] == pair[1])
+    };
+    assert!((0..3).any(has_transferred_at_once));
 
     let mut connection = cluster.connect(0);
     for user in 0..10 {

@@ -488,6 +488,15 @@ impl Cluster {
     pub fn data(&self) -> PathBuf {
         self.directory.path().join("data")
     }
+
+    /// What a node has logged so far.
+    ///
+    /// # Panics
+    /// The node has never run.
+    pub fn log(&self, node: u16) -> String {
+        std::fs::read_to_string(self.data().join(format!("node-{}.log", node + 1)))
+            .expect("the node has a log")
+    }
 }
 
 impl Drop for Cluster {

@@ -89,8 +89,7 @@ fn tool(program: &std::path::Path, cluster: &Cluster, line: &str) -> Output {
 }
 
 fn snapshots_received(cluster: &Cluster, node: u16) -> usize {
-    let log = fs::read_to_string(cluster.data().join(format!("node-{}.log", node + 1))).expect("a log");
-    log.matches("receiving snapshot").count()
+    cluster.log(node).matches("receiving snapshot").count()
 }
 
 #[test]
