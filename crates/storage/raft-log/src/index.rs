@@ -12,7 +12,7 @@ use rivermark_types::LogIndex;
 use crate::entry::{EncodedPayload, LeaderId, LogId};
 use crate::error::Corruption;
 use crate::hard_state::{HardState, LogRange};
-use crate::record::Record;
+use crate::record::{FRAME_BYTES, Record};
 
 /// Where an entry's frame lies on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +26,11 @@ pub(crate) struct EntryLocation {
 
 impl EntryLocation {
     const UNWRITTEN: Self = Self { segment: u32::MAX, offset: 0, length: 0 };
+
+    /// The offset behind the entry's payload.
+    pub(crate) fn end(self) -> u64 {
+        u64::from(self.offset) + FRAME_BYTES as u64 + u64::from(self.length)
+    }
 }
 
 #[derive(Debug)]

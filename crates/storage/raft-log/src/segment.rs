@@ -1,6 +1,7 @@
 //! Segment files: their names, how they are created and opened, and reading entries from them.
 
 use std::hash::BuildHasher;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,12 +66,38 @@ impl Segment {
             }
             Err(error) => return Err(EntryReadError::Io(StorageError::at("read", &self.path)(error))),
         }
-        let (frame, payload) = Frame::decode(&bytes, self.seed).ok_or(EntryReadError::Mismatch)?;
-        if frame.shard != shard || frame.record != Record::Entry(id) || payload.len() != place.length as usize
-        {
-            return Err(EntryReadError::Mismatch);
-        }
+        let payload = self.verify_entry(&bytes, shard, id, place).ok_or(EntryReadError::Mismatch)?;
         Ok(Bytes::from(bytes).slice(payload))
+    }
+
+    /// Like [`Self::read_entry`], with one read for several entries in ascending order. `None` if the read or any entry fails.
+    pub(crate) fn read_entries(
+        &self,
+        shard: ShardId,
+        entries: &[(LogId, EntryLocation)],
+    ) -> Option<Vec<Bytes>> {
+        let start = entries.first()?.1.offset;
+        let mut bytes = vec![0; (entries.last()?.1.end() - u64::from(start)) as usize];
+        self.file.read_exact_at(&mut bytes, u64::from(start)).ok()?;
+        let payload_of = |&(id, place): &(LogId, EntryLocation)| {
+            let frame = bytes.get((place.offset - start) as usize..)?;
+            // A slice would keep the entries of other shards in memory too.
+            Some(Bytes::copy_from_slice(&frame[self.verify_entry(frame, shard, id, place)?]))
+        };
+        entries.iter().map(payload_of).collect()
+    }
+
+    /// The range of the payload, if `bytes` begin with the intact frame of this entry.
+    fn verify_entry(
+        &self,
+        bytes: &[u8],
+        shard: ShardId,
+        id: LogId,
+        place: EntryLocation,
+    ) -> Option<Range<usize>> {
+        let (frame, payload) = Frame::decode(bytes, self.seed)?;
+        let is_entry = frame.shard == shard && frame.record == Record::Entry(id);
+        (is_entry && payload.len() == place.length as usize).then_some(payload)
     }
 }
 

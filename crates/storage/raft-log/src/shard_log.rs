@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rivermark_types::{LogIndex, ShardId};
 
@@ -13,7 +14,10 @@ use crate::index::{EntryLocation, EntrySource, ShardIndex};
 use crate::on_durable::OnDurable;
 use crate::queue::{Job, Operation};
 use crate::record::Record;
-use crate::segment::EntryReadError;
+use crate::segment::{EntryReadError, Segment};
+
+/// Entries within such an aligned part of a segment are read at once. Otherwise a follower would catch up by one entry for each read.
+const READ_WINDOW_BYTES: u64 = 256 << 10;
 
 /// A handle to one shard's log. Operations take effect in memory at once, in the order of the calls, and on
 /// disk in the same order; the `OnDurable` callback reports when. If a call fails, its `OnDurable` is dropped.
@@ -268,25 +272,55 @@ impl ShardLog {
             let located = locate(&*self.readable()?, &range, bytes_max);
             self.count_reads(&located);
             let mut entries = Vec::with_capacity(located.len());
-            for (id, located) in located {
-                let payload = match located {
-                    EntrySource::Cached(payload) => payload,
-                    EntrySource::OnDisk(place) => match self.read_from_disk(id, place) {
-                        Ok(payload) => payload,
-                        Err(error) if self.is_still_at(id, place)? => {
-                            if let LogError::Corrupt(corruption) = &error {
-                                self.mark_corrupt(corruption.clone(), OnDurable::ignore())?;
-                            }
-                            return Err(error);
-                        }
-                        // The entry was dropped while it was being read, and its segment may have been reused.
-                        Err(_) => continue 'again,
-                    },
-                };
-                entries.push(StoredEntry { id, payload });
+            for run in located.chunk_by(|(_, one), (_, next)| share_a_read(one, next)) {
+                if let Some(together) = self.read_together(run) {
+                    entries.extend(together);
+                    continue;
+                }
+                for (id, source) in run {
+                    let Some(payload) = self.read_one(*id, source)? else { continue 'again };
+                    entries.push(StoredEntry { id: *id, payload });
+                }
             }
             return Ok(entries);
         }
+    }
+
+    /// Reads neighbours on the disk at once. `None` for a single entry, and after any failure, whose cause single reads then find.
+    fn read_together(&self, run: &[(LogId, EntrySource)]) -> Option<Vec<StoredEntry>> {
+        if run.len() < 2 {
+            return None;
+        }
+        let on_disk = |(id, source): &(LogId, EntrySource)| match source {
+            EntrySource::OnDisk(place) => Some((*id, *place)),
+            EntrySource::Cached(_) => None,
+        };
+        let places: Vec<_> = run.iter().map(on_disk).collect::<Option<_>>()?;
+        let payloads = self.segment_of(places[0].1)?.read_entries(self.shard, &places)?;
+        let entry = |((id, _), payload): (_, Bytes)| StoredEntry { id, payload: payload.into() };
+        Some(places.into_iter().zip(payloads).map(entry).collect())
+    }
+
+    /// `None` if the entry was dropped while it was being read. Its segment may have been reused.
+    fn read_one(&self, id: LogId, source: &EntrySource) -> Result<Option<EncodedPayload>, LogError> {
+        let place = match source {
+            EntrySource::Cached(payload) => return Ok(Some(payload.clone())),
+            EntrySource::OnDisk(place) => *place,
+        };
+        match self.read_from_disk(id, place) {
+            Ok(payload) => Ok(Some(payload)),
+            Err(error) if self.is_still_at(id, place)? => {
+                if let LogError::Corrupt(corruption) = &error {
+                    self.mark_corrupt(corruption.clone(), OnDurable::ignore())?;
+                }
+                Err(error)
+            }
+            Err(_) => Ok(None),
+        }
+    }
+
+    fn segment_of(&self, place: EntryLocation) -> Option<Arc<Segment>> {
+        self.handle.shared.segments.read().get(&u64::from(place.segment)).cloned()
     }
 
     /// Like [`Self::read`], but returns `None` if that would need the disk.
@@ -324,14 +358,21 @@ impl ShardLog {
             offset: u64::from(place.offset),
             reason: "a log entry fails its checksum",
         };
-        let segment = self.handle.shared.segments.read().get(&u64::from(place.segment)).cloned();
-        let segment = segment.ok_or_else(corrupt)?;
+        let segment = self.segment_of(place).ok_or_else(corrupt)?;
         match segment.read_entry(self.shard, id, place) {
             Ok(payload) => Ok(payload.into()),
             Err(EntryReadError::Mismatch) => Err(corrupt().into()),
             Err(EntryReadError::Io(error)) => Err(LogError::Read(Arc::new(error))),
         }
     }
+}
+
+/// Whether two consecutive entries lie on the disk within one window.
+fn share_a_read(one: &EntrySource, next: &EntrySource) -> bool {
+    let (EntrySource::OnDisk(one), EntrySource::OnDisk(next)) = (one, next) else { return false };
+    one.segment == next.segment
+        && one.offset < next.offset
+        && u64::from(one.offset) / READ_WINDOW_BYTES == next.end() / READ_WINDOW_BYTES
 }
 
 /// Locates the entries of a range, all at the same moment.

@@ -7,6 +7,7 @@ mod damage;
 mod engine_suite;
 mod faults;
 mod harness;
+mod reads;
 mod recycling;
 mod resealed;
 mod unsynced_tail;
