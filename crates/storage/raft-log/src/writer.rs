@@ -129,7 +129,10 @@ impl Writer {
             let cache_kept_for = (!self.ledger.is_empty()).then_some(CACHE_KEPT_FOR);
             let quiet = if self.marked { cache_kept_for } else { self.shared.options.quiet_mark };
             match self.shared.queue.wait(quiet) {
-                Wake::Work => self.commit(),
+                Wake::Work => {
+                    self.commit();
+                    self.expire_cache();
+                }
                 Wake::Quiet if self.marked => self.shrink_cache(0),
                 Wake::Quiet => self.mark(),
                 Wake::Close => return self.close(),
@@ -341,7 +344,7 @@ impl Writer {
         self.offset += self.group.length;
         self.active.synced_end.store(self.offset, Ordering::Release);
         self.marked = false;
-        self.publish();
+        self.publish(start);
         self.fire();
         self.group.records = 0;
         self.group.length = 0;
@@ -363,7 +366,7 @@ impl Writer {
     }
 
     /// Publishes the locations of the group's entries, updates the retention, and evicts from the cache.
-    fn publish(&mut self) {
+    fn publish(&mut self, written_at: Instant) {
         let effects = std::mem::take(&mut self.group.effects);
         let mut retention = self.shared.retention.lock();
         for effect in &effects {
@@ -378,7 +381,7 @@ impl Writer {
         for effect in effects {
             if let Effect::Entry { shard, index, ticket, place, bytes } = effect {
                 self.shared.cell(shard).lock().publish(index, ticket, place);
-                self.ledger.add(shard, ticket, bytes);
+                self.ledger.add(shard, ticket, bytes, written_at);
             }
         }
         self.shrink_cache(self.shared.options.cache_bytes);
@@ -387,6 +390,12 @@ impl Writer {
     fn shrink_cache(&mut self, bytes_max: u64) {
         let shared = &self.shared;
         self.ledger.shrink(bytes_max, |shard, ticket| shared.cell(shard).lock().evict(ticket));
+    }
+
+    /// Only the writer's own thread does this, because the other modes must not depend on the real time.
+    fn expire_cache(&mut self) {
+        let shared = &self.shared;
+        self.ledger.expire(|shard, ticket| shared.cell(shard).lock().evict(ticket));
     }
 
     fn fire(&mut self) {
