@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const LOG_SEGMENT: &str = "/data/log/segment";
+pub const LOG: &str = "/data/log";
 pub const HISTORY: &str = "/data/entries";
 /// The last has the node's identity and the watermarks too.
-const DIRECTORIES: [&str; 4] = [HISTORY, "/data/log", "/data/snapshots", "/data"];
+const DIRECTORIES: [&str; 4] = [HISTORY, LOG, "/data/snapshots", "/data"];
 const OPERATIONS: [Option<Operation>; 4] =
     [Some(Operation::Read), Some(Operation::Write), Some(Operation::Sync), None];
 

@@ -1,11 +1,12 @@
-//! A scenario in which disks hang or crawl: first one at a time, and then those of a majority.
+//! A scenario in which disks hang or crawl: first one at a time, then those of a majority, and at last all during an election.
 
 use std::time::Duration;
 
 use rivermark_checkers::availability::MinorityFault;
+use rivermark_fs::Unsynced;
 use rivermark_types::ShardId;
 
-use crate::disk::slow::{HISTORY, SlowDisk};
+use crate::disk::slow::{HISTORY, LOG, SlowDisk};
 use crate::scenario::{ScenarioResult, expect, is_healthy, leader_of, replicas, wait};
 use crate::world::World;
 
@@ -17,6 +18,8 @@ const CRAWLING_BOUND: Duration = Duration::from_secs(6);
 const MINORITY_FOR: Duration = Duration::from_millis(6_500);
 /// Long enough for the status to have to report it.
 const MAJORITY_FOR: Duration = Duration::from_secs(9);
+/// A single vote then takes longer to store than any election timeout.
+const SLOW_VOTE: Duration = Duration::from_millis(650);
 
 pub(super) fn slow_down_disks(world: &mut World, seed: u64) -> ScenarioResult {
     let history = SlowDisk { directory: HISTORY, ..SlowDisk::HUNG };
@@ -46,5 +49,21 @@ pub(super) fn slow_down_disks(world: &mut World, seed: u64) -> ScenarioResult {
             _ => world.slow_down_disk(index, history, world.now() + MAJORITY_FOR),
         }
     }
-    wait(world, MAJORITY_FOR)
+    wait(world, MAJORITY_FOR + Duration::from_secs(1))?;
+    elect_on_slow_disks(world)
+}
+
+fn elect_on_slow_disks(world: &mut World) -> ScenarioResult {
+    let (index, old) = expect(world, "the shard has recovered", |world| {
+        leader_of(world, SHARD).filter(|_| is_healthy(world))
+    })?;
+    let slow = SlowDisk { directory: LOG, operation: None, delay: Some(SLOW_VOTE) };
+    for index in 0..world.machines.len() {
+        world.slow_down_disk(index, slow, Duration::MAX);
+    }
+    world.stop(index, Unsynced::Kept);
+    expect(world, "a new leader has committed an entry, although all disks are slow", |world| {
+        let (_, new) = leader_of(world, SHARD)?;
+        (new.term > old.term && new.committed > old.last_log).then_some(())
+    })
 }

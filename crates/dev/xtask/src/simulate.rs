@@ -133,7 +133,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 87] = [
+const MUTANTS: [(&str, &str, &str); 88] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -161,6 +161,7 @@ const MUTANTS: [(&str, &str, &str); 87] = [
     ("count-starts-from-one", "181", "repeated-loss"),
     ("lead-while-stalled", "620", "hung-disks"),
     ("hide-stalls", "620", "hung-disks"),
+    ("skip-election-backoff", "620", "hung-disks"),
     ("relax-every-pipeline", "86", "shard-outage+large-move"),
     ("trust-stale-vote", "830", "false-alarm+large-move"),
     ("trust-early-wakeup", "2", "plain"),

@@ -9,6 +9,7 @@ pub(crate) mod confirm;
 pub(crate) mod convert;
 pub(crate) mod data;
 pub(crate) mod divergence;
+pub(crate) mod election_backoff;
 pub(crate) mod election_clock;
 pub(crate) mod engine;
 pub(crate) mod leadership;

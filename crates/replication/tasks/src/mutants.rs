@@ -185,6 +185,8 @@ pub enum Mutant {
     BackUpVisibleKeys,
     /// A follower that goes on with a later point does not compare what it has staged.
     ResumeWithoutStaged,
+    /// The election timeout stays the same however many elections fail.
+    SkipElectionBackoff,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use rivermark_types::Term;
 use tokio::time::Instant;
 
+use crate::replica::election_backoff::ElectionBackoff;
+
 /// After this many ticks without a majority, a leader counts as cut off.
 const NO_QUORUM_TICKS_MAX: u32 = 5;
 
@@ -23,6 +25,8 @@ pub(crate) enum Suspension {
     Rebuilding,
     /// It is stalled, or its node has failed recently, so it lets the others campaign first.
     Unfit,
+    /// Several elections have failed, so the current one gets more time.
+    Backoff,
 }
 
 /// A tick at which a replica led, or had heard from its leader.
@@ -55,6 +59,7 @@ pub(crate) struct ElectionClock {
     last_contact: Mutex<Option<Contact>>,
     /// The last term that this replica has ended because it could not serve.
     given_up: Mutex<Option<Term>>,
+    pub(crate) backoff: Mutex<ElectionBackoff>,
     pub(crate) suspensions: Mutex<BTreeSet<Suspension>>,
     /// Locked while the leader steps down, which takes as long as its log needs to store a vote.
     pub(crate) stepping_down: tokio::sync::Mutex<()>,

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rivermark_raft_log::{EntryCodec, LogError, RaftLog};
 use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tiering::{PinSnapshot, Replication};
-use rivermark_types::{NodeId, ReplicaId, ShardId};
+use rivermark_types::{NodeId, ReplicaId, ShardId, Term};
 use rivermark_wire::raft as wire;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -92,8 +92,13 @@ impl ReplicaNetwork {
 
     /// The vote in a peer's response, as the engine may see it. See [`without_lost_vote`].
     pub(crate) fn filter_vote(&self, vote: Vote, peer: ReplicaId) -> Vote {
-        let saved = self.log.shard(self.shard).vote().ok().flatten();
-        without_lost_vote(vote, self.replica, saved.map_or(0, |saved| saved.leader.term.get()), peer)
+        without_lost_vote(vote, self.replica, self.queued_term().get(), peer)
+    }
+
+    /// The term of the last vote that the log was given, which may not be durable yet.
+    pub(crate) fn queued_term(&self) -> Term {
+        let vote = self.log.shard(self.shard).vote().ok().flatten();
+        vote.map(|vote| vote.leader.term).unwrap_or_default()
     }
 
     /// Compares another node's ack watermark for this replica with the replica's log.

@@ -49,6 +49,8 @@ use crate::type_config::{AppendRequest, AppendResult, LogId, RpcError, TypeConfi
 const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time to wait for a heartbeat response. A distant peer is not a dead one.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The minimum time to wait for a vote, which the peer has to store first. The engine ignores one whose election is over.
+const VOTE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// How often the members' ack watermarks are sent to a peer.
 const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -297,7 +299,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let request = convert::vote_request_to_wire(request, self.target());
         let mut client = self.control()?;
-        let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.vote(request)).await?;
+        let timeout = option.soft_ttl().max(VOTE_TIMEOUT_MIN);
+        let response = self.within(RPCTypes::Vote, timeout, client.vote(request)).await?;
         self.vote_response(response)
     }
 

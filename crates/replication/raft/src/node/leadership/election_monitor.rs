@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_tasks::{Ticker, spawn};
-use rivermark_types::NodeId;
+use rivermark_types::{NodeId, Term};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -145,6 +145,7 @@ impl ElectionMonitor {
         } else {
             replica.resume_elections(Suspension::Unfit);
         }
+        self.back_off(&replica, term, silent_ticks == 0);
         if silent_ticks == 0 && !clock.is_cut_off() {
             *replica.lost_majority.lock() = None;
         }
@@ -154,6 +155,18 @@ impl ElectionMonitor {
         }
         if is_leaderless {
             spawn(fast_failover::lead_as_learner(replica));
+        }
+    }
+
+    /// Keeps a replica from campaigning while an election that follows failed ones may still succeed.
+    fn back_off(&self, replica: &Replica, reported_term: Term, has_leader: bool) {
+        // The engine reports a term only once it has stored its vote, and by then its timeout may have expired.
+        let term = if has_leader { reported_term } else { replica.network.queued_term() };
+        let must_wait = replica.election_clock.backoff.lock().count_tick(term, has_leader, self.ticks_in(1));
+        if must_wait && !mutants::is_on(Mutant::SkipElectionBackoff) {
+            replica.suspend_elections(Suspension::Backoff);
+        } else {
+            replica.resume_elections(Suspension::Backoff);
         }
     }
 
