@@ -18,6 +18,13 @@ const HANG: &str = "DEBUG SET-DISK-DELAY 3600000";
 /// No single read takes long enough for the disk to count as hung, but a hundred of them are a stall.
 const SLOW_READS: &str = "DEBUG SET-DISK-DELAY 50 READ .history";
 const READ_OLD_ENTRIES: &str = "XREADGROUP GROUP g c COUNT 100 STREAMS old >";
+const COUNT_OLD_ENTRIES: [&str; 5] = [
+    "EVAL",
+    "return redis.call('INCRBY', KEYS[2], #redis.call('XRANGE', KEYS[1], '-', '+'))",
+    "2",
+    "old",
+    "{old}count",
+];
 
 /// A cluster with entries that are only in files, and the node that leads their shard.
 fn cluster_with_history() -> (Cluster, u16) {
@@ -83,16 +90,11 @@ fn a_leader_whose_disk_hangs_hands_over_and_stops_in_time() {
     cluster.wait_until_healthy();
 }
 
-/// Runs a script that reads all old entries, and returns how often leaders have handed over because they were stalled.
+/// Runs [`COUNT_OLD_ENTRIES`], and returns how often leaders have handed over because they were stalled.
 fn handovers_during_script(cluster: &Cluster) -> usize {
-    let script = "return redis.call('INCRBY', KEYS[2], #redis.call('XRANGE', KEYS[1], '-', '+'))";
-    let reply = cluster.connect(0).command(&["EVAL", script, "2", "old", "{old}count"]);
+    let reply = cluster.connect(0).command(&COUNT_OLD_ENTRIES);
     assert_eq!(reply.expect("a reply"), Reply::Integer(3000));
-    let handovers = |node: u16| {
-        let path = cluster.data().join(format!("node-{}.log", node + 1));
-        std::fs::read_to_string(path).expect("the node has a log").matches("the leader has stalled").count()
-    };
-    (0..NODES).map(handovers).sum()
+    (0..NODES).map(|node| cluster.log(node).matches("the leader has stalled").count()).sum()
 }
 
 #[test]
@@ -103,7 +105,7 @@ fn a_leader_whose_script_waits_for_a_slow_disk_hands_over() {
 }
 
 #[test]
-fn leadership_does_not_go_round_for_a_script_if_all_disks_read_slowly() {
+fn a_script_causes_no_repeated_handovers_if_all_disks_read_slowly() {
     let (cluster, _) = cluster_with_history();
     for node in 0..NODES {
         ok(&mut cluster.connect(node), SLOW_READS);
@@ -111,6 +113,31 @@ fn leadership_does_not_go_round_for_a_script_if_all_disks_read_slowly() {
     // A busy machine may cause a stall of its own.
     let handovers = handovers_during_script(&cluster);
     assert!((1..=2).contains(&handovers), "{handovers} handovers");
+}
+
+#[test]
+fn script_kill_reports_no_success_while_a_script_waits_for_a_hung_disk() {
+    let count_read_only = ["EVAL_RO", "return #redis.call('XRANGE', KEYS[1], '-', '+')", "1", "old"];
+    for script in [&COUNT_OLD_ENTRIES[..], &count_read_only] {
+        let mut cluster =
+            Cluster::start_with(1, 1, &format!("history-memory = {MIB}\nenable-debug-command = 'local'"));
+        Stream::new("old").add(&cluster, 3000);
+        save(&cluster, 0);
+        cluster.kill_all();
+        cluster.restart_all();
+        let mut operator = cluster.connect(0);
+        ok(&mut operator, &format!("{HANG} READ .history"));
+        let mut client = cluster.connect(0);
+        client.send(&encode(script)).expect("the node takes it");
+        wait_for_finding(&cluster, "disk-stalled", 0, "a read of");
+        for _ in 0..2 {
+            let reply = format!("{:?}", run(&mut operator, "SCRIPT KILL"));
+            assert!(reply.contains("has not ended yet"), "{}: {reply}", script[0]);
+        }
+        ok(&mut operator, "DEBUG SET-DISK-DELAY 0");
+        assert!(client.reply().expect("a reply").is_error());
+        assert_eq!(ok(&mut operator, "EXISTS {old}count"), Reply::Integer(0));
+    }
 }
 
 /// A cluster in which one follower of the shard applies nothing.
@@ -156,8 +183,7 @@ impl StalledFollower {
 
     /// Counts how often the stalled follower has become the leader. It soon hands over, so only its log shows that.
     fn terms_led(&self) -> usize {
-        let path = self.cluster.data().join(format!("node-{}.log", self.stalled + 1));
-        let log = std::fs::read_to_string(path).expect("the node has a log");
+        let log = self.cluster.log(self.stalled);
         let changes = log.lines().filter(|line| line.contains("leadership changed"));
         changes.filter(|line| line.contains("shard=1 ") && line.contains("leads=true")).count()
     }

@@ -119,6 +119,11 @@ impl KillSwitch {
         self.0.compare_exchange(Self::RUNNING, Self::KILLED, SeqCst, SeqCst).is_ok()
     }
 
+    /// Whether a script was killed, and has not ended yet.
+    pub fn is_killed(&self) -> bool {
+        self.0.load(SeqCst) == Self::KILLED
+    }
+
     pub fn must_stop(&self) -> bool {
         self.0.load(SeqCst) >= Self::KILLED
     }

@@ -253,6 +253,7 @@ reply_errors! {
     ForbiddenInScript(reason) => "ERR ACL failure in script: {}",
     ScriptNotReadOnly => "ERR Can not execute a script with write flag using *_ro command.",
     NothingToKill => "NOTBUSY No scripts in execution right now.",
+    ScriptNotEnded => "ERR The script has not ended yet, probably because it waits for the disk, and may start again at another leader. Repeat this command",
     NoFunction => "ERR Function not found",
     NoLibrary => "ERR Library not found",
     KeyCountNotAnInteger => "ERR Bad number of keys provided",

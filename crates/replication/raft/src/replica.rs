@@ -40,6 +40,7 @@ use openraft::impls::EmptyNode;
 use openraft::raft::Precondition;
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use parking_lot::Mutex;
+use rivermark_commands::script::KillSwitch;
 use rivermark_commands::{Blobs, PartOutcome, StateMachine};
 use rivermark_raft_log::{EncodedPayload, EntryCodec, LeaderId, RaftLog, ShardLog, SyncTimes};
 use rivermark_store::DropReason;
@@ -292,10 +293,11 @@ impl Replica {
         self.proposals.running_scripts.lock().is_some() || self.history.is_advancing()
     }
 
-    /// Ends a long script, and returns whether there was one.
-    pub fn kill_script(&self) -> bool {
+    /// The switch of the scripts that run now, if they have run for long enough to be killed.
+    pub fn killable_script(&self) -> Option<Arc<KillSwitch>> {
         let running = self.proposals.running_scripts.lock();
-        running.as_ref().is_some_and(|run| run.since.elapsed() >= KILLABLE_AFTER && run.kill_switch.kill())
+        let long = running.as_ref().filter(|run| run.since.elapsed() >= KILLABLE_AFTER);
+        long.map(|run| Arc::clone(&run.kill_switch))
     }
 
     /// Announces that so many commands are about to be submitted, and should share a log entry with the parts that wait.

@@ -13,6 +13,7 @@ pub(crate) mod read_index;
 mod read_scripts;
 pub(crate) mod read_threads;
 pub(crate) mod readings;
+pub(crate) mod script_kill;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -171,10 +172,7 @@ impl ShardHost {
                 Query::Published(numbers) => Outcome::Integers(
                     messages.wait(&replica, &numbers).await.ok_or(Refusal::NotLeader { leader: None })?,
                 ),
-                Query::KillScript => {
-                    let killed = [replica.kill_script(), scripts.kill(shard)];
-                    Outcome::Integer(killed.contains(&true).into())
-                }
+                Query::KillScript => Outcome::Integer(script_kill::kill(&replica, &scripts).await as i64),
                 _ if replica.is_busy_with_scripts() || messages.is_working(&replica) => {
                     Outcome::Integer(Busy::WithScripts as i64)
                 }

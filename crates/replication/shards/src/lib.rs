@@ -38,6 +38,7 @@ pub use endpoint::{GroupWait, LeaderEndpoint, PopWait, WaitCondition, Wakeup};
 pub use leader::local_read::LocalRead;
 pub use leader::points::BackupShard;
 pub use leader::readings::Image;
+pub use leader::script_kill::ScriptKill;
 pub use leader::{ShardHost, stored_by};
 pub use link::peer::PeerService;
 pub use link::{Links, PeerLink};

@@ -80,11 +80,11 @@ impl ReadScripts {
         )
     }
 
-    /// Ends the long scripts of a shard, and returns whether there was one.
-    pub(crate) fn kill(&self, shard: ShardId) -> bool {
+    /// The switches of the shard's scripts that have run for long enough to be killed.
+    pub(crate) fn killable(&self, shard: ShardId) -> Vec<Arc<KillSwitch>> {
         let running = self.running.lock();
         let long = running.iter().filter(|(of, since, _)| *of == shard && since.elapsed() >= KILLABLE_AFTER);
-        long.filter(|(.., kill_switch)| kill_switch.kill()).count() > 0
+        long.map(|(.., kill_switch)| Arc::clone(kill_switch)).collect()
     }
 
     /// Whether any runs. They all end by themselves.

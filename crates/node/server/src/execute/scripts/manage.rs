@@ -13,6 +13,7 @@ use rivermark_protocol::commands::parsed::ScriptCommand;
 use rivermark_protocol::commands::scripts::{is_released_lock, script_of};
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::offload;
+use rivermark_shards::ScriptKill;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::{LIBRARIES_BYTES_MAX, SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_MS_DEFAULT};
 
@@ -106,7 +107,12 @@ async fn kill(node: &Node) -> Result<Frame, ReplyError> {
     let topology = node.cluster.topology();
     let asked = topology.slot_owners().map(|shard| node.shards.clients.query(shard.id, [Query::KillScript]));
     let answers = join_all(asked).await;
-    if answers.iter().flatten().any(|outcomes| outcomes[..] == [Outcome::Integer(1)]) {
+    let has =
+        |answer: ScriptKill| answers.iter().flatten().any(|it| it[..] == [Outcome::Integer(answer as i64)]);
+    if has(ScriptKill::NotEnded) {
+        return Err(ReplyError::ScriptNotEnded);
+    }
+    if has(ScriptKill::Ended) {
         return Ok(Frame::OK);
     }
     Err(answers.into_iter().find_map(Result::err).map_or(ReplyError::NothingToKill, reply_error))
