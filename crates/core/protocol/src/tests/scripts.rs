@@ -59,6 +59,8 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR Script killed by user",
     "ERR The script exceeded its",
     "ERR The writes and the reply of the script",
+    // This needs a hung disk. tests/cluster/history/hung_disk.rs has it.
+    "ERR The script has not ended yet",
     // Tested beside the subscriptions.
     "ERR A connection may have at most",
     // These need a full disk and damaged files. `tests/cluster/history` has them.
