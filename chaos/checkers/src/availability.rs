@@ -32,6 +32,8 @@ pub struct StatusSample {
 pub struct Availability {
     /// When the writes to each shard were acknowledged, in order.
     pub acknowledged: BTreeMap<u32, Vec<Duration>>,
+    /// When each shard had a leader while all disks were slow, in order. Such a leader needs seconds for its first write.
+    pub led_slowly: BTreeMap<u32, Vec<Duration>>,
     pub faults: Vec<MinorityFault>,
     pub statuses: Vec<StatusSample>,
 }
@@ -57,10 +59,14 @@ pub fn check(availability: &Availability) -> Findings {
                 violate(Invariant::WritesContinue, message);
             }
         }
+        let led_slowly = availability.led_slowly.get(shard).map_or(&[][..], Vec::as_slice);
         let hides_outage = |status: &&StatusSample| {
             // A write that is acknowledged just after the sample may have been applied before it.
-            let last = acknowledged.iter().rfind(|at| **at <= status.during.end + Duration::from_millis(500));
-            last.is_some_and(|last| *last + REPORTED_WITHIN < status.during.start)
+            let until = status.during.end + Duration::from_millis(500);
+            let last_of = |times: &[Duration]| times.iter().copied().rfind(|at| *at <= until);
+            last_of(acknowledged)
+                .max(last_of(led_slowly))
+                .is_some_and(|last| last + REPORTED_WITHIN < status.during.start)
                 && (status.is_ready || !status.down.contains(shard))
         };
         if let Some(status) = availability.statuses.iter().find(hides_outage) {
@@ -83,7 +89,7 @@ mod tests {
 
     fn violated(writes: &[u64], faults: Vec<MinorityFault>, statuses: Vec<StatusSample>) -> Vec<Invariant> {
         let acknowledged = [(1, writes.iter().copied().map(Duration::from_secs).collect())].into();
-        let found = check(&Availability { acknowledged, faults, statuses });
+        let found = check(&Availability { acknowledged, faults, statuses, ..Availability::default() });
         found.violations.into_iter().map(|violation| violation.invariant).collect()
     }
 
@@ -94,6 +100,24 @@ mod tests {
         for writes in [&[9, 14, 17][..], &[11, 15, 18], &[13, 16, 21], &[]] {
             assert_eq!(violated(writes, fault(), vec![]), [Invariant::WritesContinue], "{writes:?}");
         }
+    }
+
+    #[test]
+    fn on_slow_disks_an_outage_counts_from_the_last_leader() {
+        let is_hidden_at = |second| {
+            let availability = Availability {
+                acknowledged: [(1, vec![Duration::from_secs(1)])].into(),
+                led_slowly: [(1, vec![Duration::from_secs(5)])].into(),
+                faults: Vec::new(),
+                statuses: vec![StatusSample {
+                    during: seconds(second..second),
+                    down: [].into(),
+                    is_ready: true,
+                }],
+            };
+            !check(&availability).violations.is_empty()
+        };
+        assert_eq!([11, 12].map(is_hidden_at), [false, true]);
     }
 
     #[test]

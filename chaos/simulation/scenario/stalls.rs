@@ -7,7 +7,7 @@ use rivermark_fs::Unsynced;
 use rivermark_types::ShardId;
 
 use crate::disk::slow::{HISTORY, LOG, SlowDisk};
-use crate::scenario::{ScenarioResult, expect, is_healthy, leader_of, replicas, wait};
+use crate::scenario::{ScenarioResult, expect, is_healthy, leader_of, leaders, replicas, wait, wait_for};
 use crate::world::World;
 
 const SHARD: ShardId = ShardId::new(1);
@@ -19,7 +19,9 @@ const MINORITY_FOR: Duration = Duration::from_millis(6_500);
 /// Long enough for the status to have to report it.
 const MAJORITY_FOR: Duration = Duration::from_secs(9);
 /// A single vote then takes longer to store than any election timeout.
-const SLOW_VOTE: Duration = Duration::from_millis(650);
+const SLOW_VOTE: Duration = Duration::from_millis(800);
+/// Several elections fail before the timeout is long enough, so they get this much more time than other things.
+const SLOW_ELECTIONS: Duration = Duration::from_secs(15);
 
 pub(super) fn slow_down_disks(world: &mut World, seed: u64) -> ScenarioResult {
     let history = SlowDisk { directory: HISTORY, ..SlowDisk::HUNG };
@@ -62,8 +64,14 @@ fn elect_on_slow_disks(world: &mut World) -> ScenarioResult {
         world.slow_down_disk(index, slow, Duration::MAX);
     }
     world.stop(index, Unsynced::Kept);
-    expect(world, "a new leader has committed an entry, although all disks are slow", |world| {
+    let has_committed = |world: &World| {
+        let mut availability = world.requests.availability.borrow_mut();
+        for (_, leader) in leaders(world) {
+            availability.led_slowly.entry(leader.shard.get()).or_default().push(world.now());
+        }
         let (_, new) = leader_of(world, SHARD)?;
         (new.term > old.term && new.committed > old.last_log).then_some(())
-    })
+    };
+    wait_for(world, SLOW_ELECTIONS, has_committed)?;
+    expect(world, "a new leader has committed an entry, although all disks are slow", has_committed)
 }
