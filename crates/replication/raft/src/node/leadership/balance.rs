@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::failures::REPEAT_WITHIN;
+use crate::node::leadership::handover::SLOW_OPERATION;
 use crate::node::lifetime::Lifetime;
 use crate::node::peers::node_info::NodeInfo;
 use crate::replica::membership::lag_tracker::LAG_SAMPLE_INTERVAL;
@@ -107,10 +108,13 @@ impl LeaderBalancer {
 
     /// Whether a move only evens out the load. While a node keeps failing, each of its failures would cost such moves too.
     fn is_optional(&self, shard: ShardId, target: NodeId) -> bool {
-        let topology = self.view.topology();
-        let may_keep = !self.info.borrow().condition.avoids_leadership
-            && topology.node(self.node).is_some_and(|node| node.state == NodeState::Active);
-        may_keep && topology.replicas(shard).first() != Some(&target)
+        let may_keep = !self.info.borrow().condition.avoids_leadership && self.is_active();
+        may_keep && self.view.topology().replicas(shard).first() != Some(&target)
+    }
+
+    /// False for a node that is leaving.
+    fn is_active(&self) -> bool {
+        self.view.topology().node(self.node).is_some_and(|node| node.state == NodeState::Active)
     }
 
     /// Moves the shards that are led here and should be led elsewhere. Returns whether there were any.
@@ -126,6 +130,12 @@ impl LeaderBalancer {
                 continue;
             };
             if skips_optional && self.is_optional(shard, target) {
+                continue;
+            }
+            // The transfer would time out before the target has stored its vote, and the shard would need an election.
+            if peers.get(&target).is_some_and(|of| of.stalls.disk.recent >= SLOW_OPERATION)
+                && self.is_active()
+            {
                 continue;
             }
             // A stalled leader hands over by itself, if that helps. Otherwise the stall would only begin again, and be reported later.

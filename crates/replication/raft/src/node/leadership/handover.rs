@@ -15,7 +15,7 @@ use crate::replica::status::stall::{HANDOVER_AFTER, STALL_REPORTED_AFTER, Stall,
 /// A write-out whose operations return sooner than this is busy rather than stuck.
 const HUNG_OPERATION: Duration = Duration::from_secs(1);
 /// The shortest operation that peers announce.
-const SLOW_OPERATION: Duration = Duration::from_millis(500);
+pub(super) const SLOW_OPERATION: Duration = Duration::from_millis(500);
 /// A path on which a probe is fast carries at least this much, because the probe takes turns with the log's chunks.
 const FAST_PATH_BYTES_PER_SECOND: u64 = 1 << 20;
 
