@@ -303,7 +303,7 @@ impl Operation {
             status.shards.iter().any(|line| line.id == shard.get() && line.leader == Some(node.get()))
         };
         self.wait_until(
-            "another node still leads the shard (leaders are kept balanced across the nodes)",
+            "another node still leads the shard (leaders are kept balanced, and do not move to a very slow disk)",
             leads,
         )
         .await?;
