@@ -32,8 +32,9 @@ pub struct StatusSample {
 pub struct Availability {
     /// When the writes to each shard were acknowledged, in order.
     pub acknowledged: BTreeMap<u32, Vec<Duration>>,
-    /// When each shard had a leader while all disks were slow, in order. Such a leader needs seconds for its first write.
-    pub led_slowly: BTreeMap<u32, Vec<Duration>>,
+    /// When each shard had a leader during elections that may take several terms, in order. Nodes rightly report such a leader,
+    /// although it may be deposed before its first write.
+    pub had_leader: BTreeMap<u32, Vec<Duration>>,
     pub faults: Vec<MinorityFault>,
     pub statuses: Vec<StatusSample>,
 }
@@ -59,13 +60,13 @@ pub fn check(availability: &Availability) -> Findings {
                 violate(Invariant::WritesContinue, message);
             }
         }
-        let led_slowly = availability.led_slowly.get(shard).map_or(&[][..], Vec::as_slice);
+        let had_leader = availability.had_leader.get(shard).map_or(&[][..], Vec::as_slice);
         let hides_outage = |status: &&StatusSample| {
             // A write that is acknowledged just after the sample may have been applied before it.
             let until = status.during.end + Duration::from_millis(500);
             let last_of = |times: &[Duration]| times.iter().copied().rfind(|at| *at <= until);
             last_of(acknowledged)
-                .max(last_of(led_slowly))
+                .max(last_of(had_leader))
                 .is_some_and(|last| last + REPORTED_WITHIN < status.during.start)
                 && (status.is_ready || !status.down.contains(shard))
         };
@@ -103,11 +104,11 @@ mod tests {
     }
 
     #[test]
-    fn on_slow_disks_an_outage_counts_from_the_last_leader() {
+    fn during_elections_an_outage_counts_from_the_last_leader() {
         let is_hidden_at = |second| {
             let availability = Availability {
                 acknowledged: [(1, vec![Duration::from_secs(1)])].into(),
-                led_slowly: [(1, vec![Duration::from_secs(5)])].into(),
+                had_leader: [(1, vec![Duration::from_secs(5)])].into(),
                 faults: Vec::new(),
                 statuses: vec![StatusSample {
                     during: seconds(second..second),

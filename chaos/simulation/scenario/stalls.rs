@@ -51,8 +51,20 @@ pub(super) fn slow_down_disks(world: &mut World, seed: u64) -> ScenarioResult {
             _ => world.slow_down_disk(index, history, world.now() + MAJORITY_FOR),
         }
     }
-    wait(world, MAJORITY_FOR + Duration::from_secs(1))?;
+    wait(world, MAJORITY_FOR)?;
+    wait_for(world, Duration::from_secs(1), |world| {
+        note_leaders(world);
+        None::<()>
+    })?;
     elect_on_slow_disks(world)
+}
+
+/// Must not be called while a disk hangs, because a stalled leader does not excuse an outage.
+fn note_leaders(world: &World) {
+    let mut availability = world.requests.availability.borrow_mut();
+    for (_, leader) in leaders(world) {
+        availability.had_leader.entry(leader.shard.get()).or_default().push(world.now());
+    }
 }
 
 fn elect_on_slow_disks(world: &mut World) -> ScenarioResult {
@@ -65,10 +77,7 @@ fn elect_on_slow_disks(world: &mut World) -> ScenarioResult {
     }
     world.stop(index, Unsynced::Kept);
     let has_committed = |world: &World| {
-        let mut availability = world.requests.availability.borrow_mut();
-        for (_, leader) in leaders(world) {
-            availability.led_slowly.entry(leader.shard.get()).or_default().push(world.now());
-        }
+        note_leaders(world);
         let (_, new) = leader_of(world, SHARD)?;
         (new.term > old.term && new.committed > old.last_log).then_some(())
     };
