@@ -98,9 +98,11 @@ def test_a_node_accepts_its_configuration(helm: Path, name: str, tmp_path: Path)
     for variable in container["env"]:
         value = expand(variable.get("value", fields.get(variable["name"], "password")), variables)
         variables[variable["name"]] = f"{tmp_path}{value}" if value.startswith("/") else value
-    # A node opens its data directory after it has checked its settings, and before it uses the network.
+    # A node opens its data directory after it has checked its settings and opened its ports.
     (tmp_path / "data/node").touch()
-    result = subprocess.run([binary(), *container["args"]], env=variables, capture_output=True, text=True, timeout=60)
+    # The chart's ports are fixed, and another program on this machine may have them.
+    command = ["unshare", "--map-root-user", "--net", binary(), *container["args"]]
+    result = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60)
     assert result.returncode != 0
     assert f"{tmp_path}/data/node" in result.stderr.splitlines()[-1]
 
