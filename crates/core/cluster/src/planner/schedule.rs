@@ -22,7 +22,7 @@ pub enum Blocker {
     NotJoined(NodeId),
     #[error("node {0} is unreachable: start it, or replace or remove it")]
     Unreachable(NodeId),
-    #[error("shard {0} has no leader: start a majority of its nodes, or run `rivermark cluster recover {0}`")]
+    #[error("shard {0} has no leader: follow the advice of `rivermark cluster status`")]
     NoLeader(ShardId),
     #[error(
         "another replica would fill more than {FILL_PERCENT_MAX}% of the {1} of node {0}, or take its reserve: enlarge it, trim streams or add a node"
