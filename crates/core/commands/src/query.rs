@@ -142,7 +142,7 @@ pub enum Query {
     /// A read-only script, which the leader's host runs. If its rejection [sends it to the log](crate::Rejection::needs_log), the router
     /// proposes it.
     Script(Box<crate::command::ScriptCall>),
-    /// SCRIPT KILL. The host answers it, with 1 if it has ended a script.
+    /// SCRIPT KILL. The host answers it, with a number that says whether a script has ended.
     KillScript,
     /// Only a leader answers it, with [`crate::Outcome::Bytes`].
     Point(Box<crate::point::PointQuery>),
