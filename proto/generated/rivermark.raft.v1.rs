@@ -656,6 +656,9 @@ pub struct TopologyUpdate {
     /// In the first update, as in WatchTopologyRequest.
     #[prost(string, tag = "17")]
     pub local_ip: ::prost::alloc::string::String,
+    /// The shards whose replica at the sender has had no leader with a quorum for a while. Empty from earlier releases.
+    #[prost(uint32, repeated, tag = "18")]
+    pub leaderless: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Restarts {

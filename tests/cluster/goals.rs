@@ -210,6 +210,31 @@ fn a_shard_without_a_majority_takes_no_other_node_out_of_service() {
 }
 
 #[test]
+fn a_node_without_a_replica_is_not_ready_while_the_last_leader_is_up_but_has_no_majority() {
+    // Shard 0 is on the first three nodes, and shard 1 on the last three. The second node leads it.
+    let mut cluster = Cluster::start(4, 1);
+    cluster.wait_until_balanced();
+    assert_eq!(cluster.status(0)["shards"][1]["leader"], 2);
+    let probe = |cluster: &Cluster| http_get(cluster.http_port(0), "/readyz");
+    let logged = cluster.log(0).len();
+    for node in 1..4 {
+        cluster.kill(node);
+    }
+    // The first node still takes it for the leader, because no other is elected.
+    cluster.start_again(1);
+    cluster.wait_until("the first node has connected to it again", |cluster| {
+        cluster.log(0).rfind("connected to peer peer=2") > Some(logged)
+    });
+    cluster.wait_until("the probe names the shard", |cluster| {
+        probe(cluster).is_err_and(|error| error.to_string().contains("shard 1 has no leader"))
+    });
+    for follower in 2..4 {
+        cluster.restart(follower);
+    }
+    cluster.wait_until("the node is ready", |cluster| probe(cluster).is_ok());
+}
+
+#[test]
 fn leaders_are_spread_at_once_and_users_are_sent_only_when_they_change() {
     let cluster = Cluster::start(3, 30);
     cluster.wait_until("leaders are even", |cluster| {

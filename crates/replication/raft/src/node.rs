@@ -628,6 +628,16 @@ impl RaftNode {
         stalled.map(|(_, (shard, _))| *shard).collect()
     }
 
+    /// Whether this node's replica, or the one that it takes for the leader, says that the shard has had no leader for a while.
+    /// [`Self::leader_of`] names the last leader until another is elected.
+    pub fn is_leaderless(&self, shard: ShardId) -> bool {
+        let is_placed_here = self.view.placement(shard).contains(&self.node_id());
+        let peers = self.view.peers.conditions();
+        let last_leader = self.leader_of(shard).and_then(|leader| peers.get(&leader));
+        (is_placed_here && self.directory.info.borrow().condition.leaderless.contains(&shard))
+            || last_leader.is_some_and(|condition| condition.leaderless.contains(&shard))
+    }
+
     /// Returns for how much of the time since its start this node has kept any of its replicas from making progress.
     pub fn stalled_for(&self) -> Duration {
         Duration::from_millis(self.stalled_ms.load(Ordering::Relaxed))

@@ -21,14 +21,8 @@ pub fn not_ready_reason(
     }
     let topology = cluster.topology();
     let observation = cluster.observation();
-    let replicas = cluster.raft.statuses();
-    let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
-    // The observation names the last leader until another is elected. A follower knows better once it has voted.
-    let is_in_election = |shard: ShardId| {
-        hosted(shard).is_some_and(|replica| replica.role == RaftRole::Follower && replica.leader.is_none())
-    };
     if let Some(shard) = active_shards(&topology)
-        .find(|shard| observation.leader_of(shard).is_none() || is_in_election(shard.id))
+        .find(|shard| observation.leader_of(shard).is_none() || cluster.raft.is_leaderless(shard.id))
     {
         return Some(format!("shard {} has no leader: {}", shard.id, cluster.raft.why_leaderless(shard.id)));
     }
@@ -39,6 +33,8 @@ pub fn not_ready_reason(
     if let Some(shard) = active_shards(&topology).find(|shard| stalled.contains(&shard.id)) {
         return Some(format!("shard {} takes no writes, because its leader has stalled", shard.id));
     }
+    let replicas = cluster.raft.statuses();
+    let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
     let mut own = active_shards(&topology).filter(|shard| shard.replicas.contains(&cluster.id()));
     own.find_map(|shard| replica_not_ready_reason(shard.id, hosted(shard.id)))
 }

@@ -105,6 +105,11 @@ impl ElectionClock {
         self.no_quorum_ticks.load(Ordering::Relaxed) >= NO_QUORUM_TICKS_MAX
     }
 
+    /// Whether the replica is a leader that is cut off, or has not heard from one for this many ticks.
+    pub(crate) fn is_leaderless(&self, ticks: u32) -> bool {
+        self.is_cut_off() || self.silent_ticks.load(Ordering::Relaxed) >= ticks
+    }
+
     /// Whether this leader has just been cut off, or has been for a multiple of `ticks`.
     pub(crate) fn has_been_cut_off_for(&self, ticks: u32) -> bool {
         let since = self.no_quorum_ticks.load(Ordering::Relaxed).checked_sub(NO_QUORUM_TICKS_MAX);

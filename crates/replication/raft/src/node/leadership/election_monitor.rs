@@ -56,7 +56,7 @@ impl ElectionMonitor {
             let peers = self.view.peers.conditions();
             let stalls = self.stalls.sample(&replicas, &peers);
             self.note_failures(&stalls, &peers);
-            let own = self.announce(stalls, &peers);
+            let own = self.announce(stalls, &replicas, &peers);
             for replica in replicas {
                 // A shard's time keeps running while nothing else reads it.
                 replica.stamps.next();
@@ -85,17 +85,26 @@ impl ElectionMonitor {
     }
 
     /// Returns this node's condition, and sends it to the peers if it has changed.
-    fn announce(&self, stalls: NodeStalls, peers: &BTreeMap<NodeId, Condition>) -> Condition {
+    fn announce(
+        &self,
+        stalls: NodeStalls,
+        replicas: &[Arc<Replica>],
+        peers: &BTreeMap<NodeId, Condition>,
+    ) -> Condition {
         let hold = self.view.failures.lock().hold(Instant::now());
         let is_unreachable = |node: &NodeId| {
             *node != self.node
                 && (!peers.contains_key(node) || self.stalls.probes.path_to(*node) == Path::Broken)
         };
+        let timeout_ticks = self.ticks_in(ELECTION_TIMEOUTS_MAX);
+        let leaderless =
+            replicas.iter().filter(|replica| replica.election_clock.is_leaderless(timeout_ticks));
         let own = Condition {
             avoids_leadership: hold.is_some(),
             stalls,
             unreachable: self.peers.nodes().into_iter().filter(is_unreachable).collect(),
             restarts: self.view.peers.repeated_restarts(),
+            leaderless: leaderless.map(|replica| replica.shard).collect(),
         };
         let before = self.info.borrow().condition.clone();
         if own != before {

@@ -32,6 +32,8 @@ pub(crate) struct Condition {
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// The nodes that it has just seen restart again, each with the number of restarts in a row.
     pub(crate) restarts: BTreeMap<NodeId, u32>,
+    /// The shards whose replica there has had no leader with a quorum for a while. Peers may still take it for the leader.
+    pub(crate) leaderless: BTreeSet<ShardId>,
 }
 
 /// How well a node would lead a shard. In an election, the fitter ones go first.
@@ -105,13 +107,14 @@ impl NodeInfo {
                 stalls: NodeStalls { shards: shards.collect(), disk: stall_from_wire(update.disk_stall) },
                 unreachable: update.unreachable.iter().copied().map(NodeId::new).collect(),
                 restarts: update.restarts.iter().map(|of| (NodeId::new(of.node), of.count)).collect(),
+                leaderless: update.leaderless.iter().copied().map(ShardId::new).collect(),
             },
         }
     }
 
     /// Returns a message with only the node info set.
     pub(crate) fn into_wire(self) -> wire::TopologyUpdate {
-        let Condition { avoids_leadership, stalls, unreachable, restarts } = self.condition;
+        let Condition { avoids_leadership, stalls, unreachable, restarts, leaderless } = self.condition;
         wire::TopologyUpdate {
             cluster: self.cluster.map_or_else(Vec::new, |cluster| cluster.to_be_bytes().to_vec()).into(),
             empty_directory: self.empty_directory.unwrap_or_default(),
@@ -127,6 +130,7 @@ impl NodeInfo {
                 .into_iter()
                 .map(|(node, count)| wire::Restarts { node: node.get(), count })
                 .collect(),
+            leaderless: leaderless.into_iter().map(ShardId::get).collect(),
             ..Default::default()
         }
     }
@@ -151,6 +155,7 @@ mod tests {
                 stalls: NodeStalls { shards: [(ShardId::new(3), stall(500))].into(), disk: stall(750) },
                 unreachable: [NodeId::new(2)].into(),
                 restarts: [(NodeId::new(3), 2)].into(),
+                leaderless: [ShardId::new(4)].into(),
             },
         };
         for info in [info, NodeInfo { empty_directory: Some(9), ..NodeInfo::default() }] {
