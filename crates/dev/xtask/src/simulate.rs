@@ -161,7 +161,7 @@ const MUTANTS: [(&str, &str, &str); 88] = [
     ("count-starts-from-one", "181", "repeated-loss"),
     ("lead-while-stalled", "620", "hung-disks"),
     ("hide-stalls", "620", "hung-disks"),
-    ("skip-election-backoff", "628", "hung-disks"),
+    ("skip-election-backoff", "701", "hung-disks+one-shard"),
     ("relax-every-pipeline", "86", "shard-outage+large-move"),
     ("trust-stale-vote", "830", "false-alarm+large-move"),
     ("trust-early-wakeup", "2", "plain"),
