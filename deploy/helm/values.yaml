@@ -2,8 +2,10 @@
 
 # The number of nodes, at least `replication`. Change it with `helm upgrade`; no pod is restarted for that.
 nodes: 3
-# The number of stream shards. Have 1 or one per node. Change it with `helm upgrade`; no pod is restarted for that.
-shards: 3
+# The number of stream shards. Empty: a new cluster has one, and an existing cluster keeps those that it has. With a number,
+# `helm upgrade` reshards to it, and restarts no pod for that. Have 1 or one per node, and read docs/operating/scaling.md first:
+# with several, a transaction on keys of different slots is not isolated.
+shards: null
 # The number of replicas of each shard. Change it with `helm upgrade`; no pod is restarted for that.
 replication: 3
 

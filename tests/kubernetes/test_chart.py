@@ -68,6 +68,17 @@ def find(manifests: list[Resource], kind: str, component: str = "node") -> Resou
     return found
 
 
+def hook_arguments(manifests: list[Resource]) -> list[str]:
+    (container,) = find(manifests, "Job", "scale")["spec"]["template"]["spec"]["containers"]
+    return container["args"]
+
+
+def notes(helm: Path, values: Resource) -> str:
+    """`helm template` does not print them."""
+    text = run(helm, "install", "rivermark", CHART, "--dry-run=client", "-f-", stdin=json.dumps(values))
+    return text.partition("\nNOTES:\n")[2]
+
+
 def test_lint(helm: Path) -> None:
     run(helm, "lint", "--strict", "--kube-version=1.31.0", CHART)
 
@@ -199,7 +210,7 @@ def test_the_goal_is_configuration(helm: Path, flags: list[str]) -> None:
 
 
 def test_an_image_without_goal_files_is_scaled_by_a_job(helm: Path) -> None:
-    manifests = render(helm, {"nodes": 6, "image": {"tag": "0.3.0"}})
+    manifests = render(helm, {"nodes": 6, "shards": 6, "image": {"tag": "0.3.0"}})
     assert jobs(manifests) == {("scale", "pre-rollback"), ("scale", None)}
     assert "--replication" not in json.dumps(manifests)
 
@@ -221,12 +232,39 @@ def test_a_restore_is_no_lasting_part_of_a_release(helm: Path) -> None:
 
 def test_the_hook_asks_for_the_whole_goal(helm: Path) -> None:
     def command(force: bool) -> str:
-        values = {"nodes": 3, "shards": 8, "scaling": {"force": force}}
-        (container,) = find(render(helm, values), "Job", "scale")["spec"]["template"]["spec"]["containers"]
-        return " ".join(container["args"])
+        return " ".join(hook_arguments(render(helm, {"nodes": 3, "shards": 8, "scaling": {"force": force}})))
 
     assert command(False) == "cluster scale --nodes 3 --shards 8 --replication 3 --wait-for removal --wait-seconds 3600"
     assert command(True) == f"{command(False)} --force"
+
+
+@pytest.mark.parametrize("flags", [[], ["--is-upgrade"], ["--set=shards=null"]])
+@pytest.mark.parametrize("tag", ["", "0.7.0"])
+def test_by_default_a_new_cluster_has_one_shard_and_others_keep_theirs(helm: Path, tag: str, flags: list[str]) -> None:
+    manifests = render(helm, {"nodes": 6, "image": {"tag": tag}}, *flags)
+    files = find(manifests, "ConfigMap")["data"]
+    assert "\nshards = 1\n" in files["rivermark.toml"]
+    assert files["goal.toml"] == "nodes = 6\nreplication = 3\nforce = false\n"
+    assert hook_arguments(manifests)[:7] == ["cluster", "scale", "--nodes", "6", "--keep-shards", "--replication", "3"]
+
+
+@pytest.mark.parametrize("values", [{}, {"shards": 2, "scaling": {"force": True}}])
+def test_the_program_accepts_the_arguments_of_the_hook(helm: Path, values: Resource) -> None:
+    run(binary(), *hook_arguments(render(helm, values)), "--help")
+
+
+def test_the_notes_name_nodes_that_store_nothing(helm: Path) -> None:
+    for values in ({"nodes": 6}, {"nodes": 6, "shards": 1}):
+        assert re.search("only 3 of the 6 nodes store data.*--set shards=6", notes(helm, values), re.DOTALL)
+    for values in ({}, {"nodes": 6, "shards": 2}, {"nodes": 5, "replication": 5}):
+        assert "store data" not in notes(helm, values)
+
+
+def test_the_notes_warn_of_an_image_that_cannot_keep_the_shards(helm: Path) -> None:
+    pinned = {"image": {"tag": "0.7.0"}}
+    assert "a rollback to this revision fails" in notes(helm, pinned)
+    for values in ({}, pinned | {"shards": 3}, pinned | {"scaling": {"hook": False}}):
+        assert "rollback" not in notes(helm, values)
 
 
 def test_text_stays_text(helm: Path) -> None:
@@ -280,6 +318,7 @@ def test_the_default_image_is_this_release() -> None:
         ("nodes=many", "nodes.*integer"),
         ("shards=0", "shards"),
         ("shards=1025", "shards"),
+        ("nodes=6,image.tag=0.3.0", "set shards to the number"),
         ("replicas=5", "replicas.* not allowed"),
         ("persistence.size=20GB", "persistence.size"),
         ("placement.zones=yes", "placement.zones.*required.*preferred"),

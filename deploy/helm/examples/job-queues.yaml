@@ -1,7 +1,8 @@
 # Values for Celery, RQ, BullMQ, Sidekiq and other job queues:
 #   helm install rivermark deploy/helm --values deploy/helm/examples/job-queues.yaml
 
-# These libraries use keys of different slots in one command or script.
+# These libraries use keys of different slots in one command or script. A new cluster has one shard anyway, and this also merges
+# the shards of an existing one.
 shards: 1
 
 config:

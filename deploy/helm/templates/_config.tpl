@@ -19,11 +19,11 @@ discovery-name = "{{ include "rivermark.nodesDomain" . }}:16379"
 {{- end }}
 {{- end }}
 
-{{/* The settings that matter only until the cluster exists. */}}
+{{/* The settings that matter only until the cluster exists. They always state `shards`, whose default differs between images. */}}
 {{- define "rivermark.bootstrap" -}}
 {{- $domain := include "rivermark.nodesDomain" . }}
 {{- $plain := include "rivermark.hasPlainPort" . -}}
-shards = {{ int .Values.shards }}
+shards = {{ .Values.shards | default 1 | int }}
 replication = {{ int .Values.replication }}
 initial-nodes = [
 {{- range $id := untilStep 1 (add1 .Values.replication | int) 1 }}

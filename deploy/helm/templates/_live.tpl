@@ -49,6 +49,14 @@ What the release looks like before this upgrade, as YAML. Without an API server,
 {{- end }}
 
 {{/*
+Whether the hook is to keep the shards, but its image lacks `--keep-shards`. It gets the flag all the same, and fails: without the
+flag it would add shards, and without a hook, a rollback would delete pods that still have data.
+*/}}
+{{- define "rivermark.cannotKeepShards" -}}
+{{ if and (not .Values.shards) (regexMatch "^v?0\\.[3-7]\\.0$" (.Values.image.tag | default "")) }}true{{ end }}
+{{- end }}
+
+{{/*
 Whether nodes read the password from a file. Otherwise it stays in a variable, which is also the case for a password that is not
 one line: a node would read only its first line, while clients send all of it.
 */}}

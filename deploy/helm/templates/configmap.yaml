@@ -5,7 +5,9 @@ data:
   # Running nodes read this again whenever the kubelet updates it.
   goal.toml: |
     nodes = {{ int .Values.nodes }}
-    shards = {{ int .Values.shards }}
+    {{- with .Values.shards }}
+    shards = {{ int . }}
+    {{- end }}
     replication = {{ int .Values.replication }}
     force = {{ .Values.scaling.force | default false }}
   {{- include "rivermark.configFiles" . | trim | nindent 2 }}

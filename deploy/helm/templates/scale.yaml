@@ -3,7 +3,12 @@
 {{- $nodes := int .Values.nodes }}
 {{- $seconds := int .Values.scaling.waitSeconds }}
 {{- $isEarlier := include "rivermark.pinsEarlierImage" . }}
-{{- $args := list "cluster" "scale" "--nodes" (toString $nodes) "--shards" (int .Values.shards | toString) }}
+{{- $args := list "cluster" "scale" "--nodes" (toString $nodes) }}
+{{- with .Values.shards }}
+{{- $args = concat $args (list "--shards" (int . | toString)) }}
+{{- else }}
+{{- $args = append $args "--keep-shards" }}
+{{- end }}
 {{- if not $isEarlier }}
 {{- $args = concat $args (list "--replication" (int .Values.replication | toString)) }}
 {{- end }}
@@ -14,6 +19,7 @@
 {{- /* The command follows the progress on one node, which has to stay. Node 1 always does, and is the last to be upgraded. */}}
 {{- $address := printf "%s-1.%s:8379" $name (include "rivermark.nodesDomain" .) }}
 {{- $pod := dict "root" . "component" "scale" "args" $args "address" $address }}
+{{- $needsShards := printf "image %s cannot scale the cluster without a number of shards: set shards to the number that `rivermark cluster status` shows, or to 1 for a new cluster" .Values.image.tag }}
 
 {{- if .Values.scaling.hook }}
 {{- $live := include "rivermark.live" . | fromYaml }}
@@ -24,6 +30,9 @@
 {{- /* The rollout that would replace such nodes waits for the new pods, which wait to be admitted. */}}
 {{- $growsEarlierNodes := and $live.ignoresGoal (gt $nodes (int $live.nodes)) }}
 {{- $isNeeded := and $live.hasServed (or $shrinks $undoesShrinking $growsEarlierNodes $isEarlier) }}
+{{- if and $isNeeded (include "rivermark.cannotKeepShards" .) }}
+{{- fail $needsShards }}
+{{- end }}
 {{- /* A rollback runs the hooks that were stored with its target, when nobody knew whether it would shrink the cluster. */}}
 {{- $events := empty $isNeeded | ternary "pre-rollback" "pre-upgrade,pre-rollback" }}
 {{- $hook := dict "helm.sh/hook" $events "helm.sh/hook-delete-policy" "before-hook-creation" "rivermark/nodes" (toString $nodes) }}
@@ -41,6 +50,9 @@ spec:
 
 {{- /* Not a post-install hook: with --wait, that would run only once the pods are ready that it has to admit. */}}
 {{- if and $isEarlier (or (not .Values.scaling.hook) (and .Release.IsInstall (gt $nodes (int .Values.replication)))) }}
+{{- if not .Values.shards }}
+{{- fail $needsShards }}
+{{- end }}
 ---
 {{ include "rivermark.job" (merge (dict "waitSeconds" $seconds "retries" 6) $pod) }}
 {{- end }}
