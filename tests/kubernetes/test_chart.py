@@ -91,31 +91,65 @@ def test_manifests_are_valid(helm: Path, name: str) -> None:
             kubernetes_validate.validate(manifest, "1.31", strict=True)
 
 
-@pytest.mark.parametrize("name", VALUES)
-def test_a_node_accepts_its_configuration(helm: Path, name: str, tmp_path: Path) -> None:
-    manifests = render(helm, VALUES[name])
-    container = find(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"][0]
-    for mount in container["volumeMounts"]:
-        (tmp_path / mount["mountPath"][1:]).mkdir()
+def node_container(manifests: list[Resource]) -> Resource:
+    return find(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"][0]
+
+
+def mount(container: Resource, manifests: list[Resource], root: Path) -> dict[str, str]:
+    """Creates the container's volumes and its configuration below `root`, and returns its variables."""
+    for volume in container["volumeMounts"]:
+        (root / volume["mountPath"][1:]).mkdir()
     for file, text in find(manifests, "ConfigMap")["data"].items():
-        (tmp_path / "config" / file).write_text(text)
-    (tmp_path / "secret/cluster-secret").write_text("s" * 32)
-    if (tmp_path / "passwords").exists():
-        (tmp_path / "passwords/password").write_text("password")
-    if (tmp_path / "tls").exists():
-        issue_certificate(tmp_path / "tls", ["rivermark"])
-    fields = {"POD_NAME": "rivermark-1", "RIVERMARK_NODE_ID": "1", "RIVERMARK_ZONE": ""}
+        (root / "config" / file).write_text(text)
+    fields = {
+        "POD_NAME": "rivermark-1",
+        "RIVERMARK_NODE_ID": "1",
+        "RIVERMARK_NODE_ID_FROM_IP": "127.0.0.1",
+        "RIVERMARK_ZONE": "",
+    }
     variables = dict(IMAGE_VARIABLES)
     for variable in container["env"]:
         value = expand(variable.get("value", fields.get(variable["name"], "password")), variables)
-        variables[variable["name"]] = f"{tmp_path}{value}" if value.startswith("/") else value
+        variables[variable["name"]] = f"{root}{value}" if value.startswith("/") else value
+    return variables
+
+
+def assert_accepts_configuration(container: Resource, manifests: list[Resource], root: Path) -> None:
+    variables = mount(container, manifests, root)
+    (root / "secret/cluster-secret").write_text("s" * 32)
+    if password := variables.get("RIVERMARK_REQUIREPASS_FILE"):
+        Path(password).write_text("password")
+    if (root / "tls").exists():
+        issue_certificate(root / "tls", ["rivermark"])
     # A node opens its data directory after it has checked its settings and opened its ports.
-    (tmp_path / "data/node").touch()
+    Path(variables["RIVERMARK_DATA_DIR"]).touch()
     # The chart's ports are fixed, and another program on this machine may have them.
     command = ["unshare", "--map-root-user", "--net", binary(), *container["args"]]
     result = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60)
     assert result.returncode != 0
-    assert f"{tmp_path}/data/node" in result.stderr.splitlines()[-1]
+    assert variables["RIVERMARK_DATA_DIR"] in result.stderr.splitlines()[-1]
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_a_node_accepts_its_configuration(helm: Path, name: str, tmp_path: Path) -> None:
+    manifests = render(helm, VALUES[name])
+    assert_accepts_configuration(node_container(manifests), manifests, tmp_path)
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_the_check_before_an_upgrade_needs_no_secret(helm: Path, name: str, tmp_path: Path) -> None:
+    """Its Job has the variables of a node, but mounts only the configuration."""
+    manifests = render(helm, VALUES[name])
+    variables = mount(node_container(manifests), manifests, tmp_path)
+    result = subprocess.run([binary(), "server", "--check"], env=variables, capture_output=True, text=True, timeout=60)
+    assert result.returncode == 0, result.stderr
+
+
+@pytest.mark.parametrize("zones", [[], ["a", "b", "c"]])
+def test_a_sidecar_accepts_its_configuration(helm: Path, zones: list[str], tmp_path: Path) -> None:
+    example = yaml.safe_load((CHART / "examples/router-sidecar.yaml").read_text())
+    (router,) = example["spec"]["template"]["spec"]["initContainers"]
+    assert_accepts_configuration(router, render(helm, {"placement": {"nodeZones": zones}}), tmp_path)
 
 
 def test_scaling_restarts_no_pod(helm: Path) -> None:

@@ -35,9 +35,11 @@ initial-nodes = [
 ]
 {{- end }}
 
-{{/* The configuration files of the nodes, as the data of a ConfigMap. */}}
+{{/* The configuration files, as the data of a ConfigMap. Routers read rivermark.toml even if each node has a file of its own. */}}
 {{- define "rivermark.configFiles" -}}
 {{- $config := printf "%s\n%s" (include "rivermark.config" .) (include "rivermark.bootstrap" .) }}
+rivermark.toml: |
+  {{- $config | nindent 2 }}
 {{- with $zones := .Values.placement.nodeZones }}
 {{- /* All pods share one template and the image has no shell, so each selects its zone by the name of a file. */}}
 {{- range $index := until (int $.Values.nodes) }}
@@ -47,8 +49,5 @@ node-{{ add1 $index }}.toml: |
   zone = {{ index $zones $index | toJson }}
   {{- end }}
 {{- end }}
-{{- else }}
-rivermark.toml: |
-  {{- $config | nindent 2 }}
 {{- end }}
 {{- end }}
