@@ -1,4 +1,5 @@
 # The manual is docs/operating/kubernetes.md.
+# Put text in quotes if YAML would read it as a number or a boolean, such as "1.10", "0123" or "off". An empty section has its defaults.
 
 # The number of nodes, at least `replication`. Change it with `helm upgrade`; no pod is restarted for that.
 nodes: 3
@@ -60,6 +61,7 @@ persistence:
   annotations: {}
 
 # A node sizes its cache by the memory limit, and refuses writes before it reaches the limit. A CPU limit delays heartbeats.
+# `limits: null` removes the limit.
 resources:
   requests:
     cpu: 500m
@@ -254,6 +256,7 @@ extraEnv: []
 extraEnvFrom: []
 extraVolumes: []
 extraVolumeMounts: []
-# In the pods of the nodes. They can mount the volumes `data` and `tmp`, and those in `extraVolumes`.
+# In the pods of the nodes. They can mount the volumes `data` and `tmp`, and those in `extraVolumes`. Only the node's user can read
+# its directory in `data`.
 extraContainers: []
 extraInitContainers: []

@@ -2,7 +2,9 @@
 
 import json
 import re
+import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import kubernetes_validate
@@ -12,6 +14,7 @@ from images import VARIABLES as IMAGE_VARIABLES
 from programs import CHART, HELM, ROOT, Resource, binary, issue_certificate, require, run
 
 TEXT = "a\"b' #c: {{ d }} $(POD_NAME) $$ \\ <é>"
+DEFAULTS = yaml.safe_load((CHART / "values.yaml").read_text())
 VALUES: dict[str, Resource] = {
     "defaults": {},
     "single": {"nodes": 1, "replication": 1, "auth": {"enabled": False}, "placement": {"zones": "none"}},
@@ -52,9 +55,17 @@ def helm() -> Path:
     return HELM
 
 
-def render(helm: Path, values: Resource, *flags: str) -> list[Resource]:
-    text = run(helm, "template", "rivermark", CHART, "--kube-version=1.31.0", "-f-", *flags, stdin=json.dumps(values))
+def render(helm: Path, values: Resource | str, *flags: str, chart: Path = CHART) -> list[Resource]:
+    """A string is the text of a values file."""
+    file = values if isinstance(values, str) else json.dumps(values)
+    text = run(helm, "template", "rivermark", chart, "--kube-version=1.31.0", "-f-", *flags, stdin=file)
     return [manifest for manifest in yaml.safe_load_all(text) if manifest]
+
+
+def refusal(helm: Path, values: Resource | str, *flags: str) -> str:
+    with pytest.raises(AssertionError) as failure:
+        render(helm, values, *flags)
+    return str(failure.value).partition("Error:")[2]
 
 
 def expand(text: str, variables: dict[str, str]) -> str:
@@ -312,6 +323,132 @@ def test_text_stays_text(helm: Path) -> None:
     assert arguments == ["restore", "--match", TEXT, "/backups/a.backup", "s3://b/c"]
 
 
+@pytest.mark.parametrize(
+    ("path", "file"),
+    [
+        ("config.redis-version", "config: {redis-version: 8.10}"),
+        ("config.log-level", "config: {log-level: off}"),
+        ("config.sentinel-names", "config: {sentinel-names: 0123}"),
+        ("config.metrics-streams[1]", "config: {metrics-streams: [a, 1.50]}"),
+        ("config.maxmemory", "config: {maxmemory: 9007199254740993}"),
+        ("auth.password", "auth: {password: 0123}"),
+        ("auth.password", "auth: {password: no}"),
+        ("auth.secondPassword", "auth: {secondPassword: 1.50}"),
+        ("auth.existingSecret", "auth: {existingSecret: 1e3}"),
+        ("image.tag", "image: {tag: 1.10}"),
+        ("placement.nodeZones[1]", "placement: {nodeZones: [se, no, dk]}"),
+        ("restore.extraArgs[1]", "restore: {extraArgs: [--match, null]}"),
+        ("commonLabels.version", "commonLabels: {version: 1.10}"),
+        ("podLabels.true", "podLabels: {on: call}"),
+        ("service.annotations.internal", "service: {annotations: {internal: yes}}"),
+        ("nodeSelector.fast", "nodeSelector: {fast: true}"),
+        ("jobs.extraEnv[0].value", "jobs: {extraEnv: [{name: A, value: 0123}]}"),
+        ("extraContainers[0].args[0]", "extraContainers: [{name: a, args: [1.50]}]"),
+    ],
+)
+def test_what_yaml_has_changed_is_refused(helm: Path, path: str, file: str) -> None:
+    assert re.search(f"{re.escape(path)} .*put it in quotes", refusal(helm, file))
+
+
+def test_every_setting_of_text_is_known_as_such(helm: Path) -> None:
+    """A new one belongs into the list in `rivermark.checkSettingTypes`."""
+    rows = (ROOT / "crates/node/config/src/settings.rs").read_text()
+    types = "String|PathBuf|List|Secret|ReportedVersion|OutputLimits"
+    names = re.findall(rf'^ +"([a-z-]+)" \w+: (?:Live<)?(?:{types})\b', rows, re.MULTILINE)
+    assert "log-level" in names
+    for name in names:
+        assert f"config.{name} " in refusal(helm, {"config": {name: False}})
+
+
+def test_settings_reach_the_node_as_they_were_meant(helm: Path, tmp_path: Path) -> None:
+    file = """config:
+      redis-version: 7.2
+      console: no
+      enable-debug-command: no
+      lease-reads: on
+      maxmemory: 8589934592
+      maxdisk: "9007199254740993"
+      slowlog-log-slower-than: -1
+      log-level: "off"
+      timeout:
+    """
+    manifests = render(helm, file)
+    lines = {"redis-version = 7.2", "console = false", "maxmemory = 8589934592", 'log-level = "off"'}
+    assert lines <= set(find(manifests, "ConfigMap")["data"]["rivermark.toml"].splitlines())
+    assert_accepts_configuration(node_container(manifests), manifests, tmp_path)
+
+
+def test_set_keeps_what_looks_like_a_number(helm: Path) -> None:
+    settings = "config.redis-version=8.10,config.log-level=off,config.sentinel-names=123,config.maxmemory=8589934592"
+    manifests = render(helm, {}, f"--set={settings},image.tag=1.10,podLabels.a=0123,podLabels.b=1e3,podLabels.c=no")
+    lines = {'redis-version = "8.10"', 'log-level = "off"', "sentinel-names = 123", "maxmemory = 8589934592"}
+    assert lines <= set(find(manifests, "ConfigMap")["data"]["rivermark.toml"].splitlines())
+    assert node_container(manifests)["image"] == "rivermark:1.10"
+    labels = find(manifests, "StatefulSet")["spec"]["template"]["metadata"]["labels"]
+    assert [labels[key] for key in "abc"] == ["0123", "1e3", "no"]
+
+
+def test_numbers_stay_numbers_in_objects_of_kubernetes(helm: Path) -> None:
+    resources = {"requests": {"cpu": 0.5, "memory": 8589934592}, "limits": {"cpu": 2, "memory": 8589934592}}
+    security = {"runAsUser": 1000680000, "supplementalGroups": [1000680000]}
+    manifests = render(helm, {"resources": resources, "jobs": {"resources": resources}, "podSecurityContext": security})
+    for kind, component in (("StatefulSet", "node"), ("Job", "scale")):
+        pod = find(manifests, kind, component)["spec"]["template"]["spec"]
+        assert pod["containers"][0]["resources"] == resources
+        assert [pod["securityContext"][key] for key in security] == list(security.values())
+
+
+def test_off_needs_no_quotes_for_the_archive(helm: Path) -> None:
+    deployment = find(render(helm, "archive: {location: s3://b, keepDays: off}"), "Deployment", "archive")
+    assert deployment["spec"]["template"]["spec"]["containers"][0]["args"][-2:] == ["--keep-days", "off"]
+
+
+def test_the_copy_of_the_defaults_is_current() -> None:
+    assert yaml.safe_load((CHART / "defaults.yaml").read_text()) == DEFAULTS
+
+
+def emptied(values: Resource, depth: int) -> Resource:
+    """Has null for the sections and lists at this depth, and for the text that is empty by default."""
+
+    def items() -> Iterator[tuple[str, Resource | None]]:
+        for key, value in values.items():
+            if depth and isinstance(value, dict):
+                yield key, emptied(value, depth - 1)
+            elif not depth and (isinstance(value, dict | list) or value == ""):
+                yield key, None
+
+    return {key: value for key, value in items() if key not in ("requests", "limits", "drop")}
+
+
+@pytest.mark.parametrize("depth", range(3))
+@pytest.mark.parametrize("is_reused", [False, True])
+def test_an_empty_section_has_its_defaults(helm: Path, tmp_path: Path, depth: int, is_reused: bool) -> None:
+    def without_secrets(manifests: list[Resource]) -> list[Resource]:
+        return [m | {"data": list(m["data"])} if m["kind"] == "Secret" else m for m in manifests]
+
+    def without_nulls(defaults: Resource, values: Resource) -> Resource:
+        kept = {key: value for key, value in defaults.items() if values.get(key, {}) is not None}
+        return {key: without_nulls(value, values[key]) if values.get(key) else value for key, value in kept.items()}
+
+    values, chart = emptied(DEFAULTS, depth), shutil.copytree(CHART, tmp_path / "chart")
+    if is_reused:
+        # With --reuse-values, the last revision's values replace the defaults, so the nulls find nothing to delete.
+        (chart / "values.yaml").write_text(json.dumps(without_nulls(DEFAULTS, values)))
+    flags = ["--set=backup.enabled=true,archive.location=s3://b,metrics.dashboard.enabled=true"] if depth == 2 else []
+    assert without_secrets(render(helm, values, *flags, chart=chart)) == without_secrets(render(helm, {}, *flags))
+
+
+def test_every_template_prepares_the_values() -> None:
+    for template in (CHART / "templates").glob("[!_]*"):
+        assert template.read_text().startswith('{{- include "rivermark.prepareValues" .'), template
+
+
+def test_null_removes_fields_of_kubernetes(helm: Path) -> None:
+    manifests = render(helm, {"resources": {"limits": None}, "podSecurityContext": {"runAsUser": None}})
+    assert node_container(manifests)["resources"] == {"requests": DEFAULTS["resources"]["requests"]}
+    assert "runAsUser" not in find(manifests, "StatefulSet")["spec"]["template"]["spec"]["securityContext"]
+
+
 def test_one_archiver_runs_at_a_time(helm: Path) -> None:
     deployment = find(render(helm, VALUES["everything"]), "Deployment", "archive")["spec"]
     assert (deployment["replicas"], deployment["strategy"]) == (1, {"type": "Recreate"})
@@ -373,9 +510,16 @@ def test_the_default_image_is_this_release() -> None:
         ("restore.files={a.backup}", "no backup volume"),
         ("archive.location=/archive", "no volume is mounted"),
         ("archive.location=s3:/b", "archive.location"),
+        ("archive.keepDays=true", "archive.keepDays"),
+        ("archive.keepDays=0", "archive.keepDays"),
+        ("nodes=null", "nodes"),
+        ("auth.enabled=null", "enabled"),
+        ("auth.password=1234", "auth.password must be text.*--set-string"),
+        ("image.tag=1", "image.tag must be text.*--set-string"),
+        ("podLabels.a=true", "podLabels.a must be text.*--set-string"),
+        ("placement.nodeZones={1,2,3}", r"nodeZones\[0\] must be text.*--set-string"),
+        ("backup.extraArgs={--mib-per-second,50}", r"extraArgs\[1\] must be text.*--set-string"),
     ],
 )
 def test_bad_values_are_refused(helm: Path, values: str, error: str) -> None:
-    with pytest.raises(AssertionError) as refusal:
-        render(helm, {}, f"--set={values}")
-    assert re.search(error, str(refusal.value).partition("Error:")[2])
+    assert re.search(error, refusal(helm, {}, f"--set={values}"))

@@ -17,7 +17,7 @@
 {{- if eq $values.auth.passwordKey $values.auth.clusterSecretKey }}
 {{- fail "auth.passwordKey equals auth.clusterSecretKey, so every client could act as a node: use two keys" }}
 {{- end }}
-{{- if has (include "rivermark.secondPasswordKey" .) (list $values.auth.passwordKey $values.auth.clusterSecretKey) }}
+{{- if has $values.auth.secondPasswordKey (list $values.auth.passwordKey $values.auth.clusterSecretKey) }}
 {{- fail "auth.secondPasswordKey equals another key of the Secret: give it a key of its own" }}
 {{- end }}
 {{- if and $values.auth.secondPassword $values.auth.existingSecret }}
@@ -43,7 +43,7 @@
 {{- if and (include "rivermark.restoresFromVolume" .) (or $values.backup.location (not $values.backup.enabled)) (not $values.backup.persistence.existingClaim) }}
 {{- fail "restore.files names a file, but there is no backup volume: set backup.persistence.existingClaim, or use s3://BUCKET/KEY" }}
 {{- end }}
-{{- if and (hasPrefix "/" ($values.archive.location | default "")) (not $values.jobs.extraVolumeMounts) }}
+{{- if and (hasPrefix "/" $values.archive.location) (not $values.jobs.extraVolumeMounts) }}
 {{- fail "archive.location is a directory, but no volume is mounted there: set jobs.extraVolumes and jobs.extraVolumeMounts, or use s3://BUCKET/PREFIX" }}
 {{- end }}
 {{- include "rivermark.checkConfig" . }}
@@ -80,6 +80,10 @@ rivermark/persistence: {{ toJson .Values.persistence | quote }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $new := include "rivermark.fixedValues" $ | fromYaml }}
 {{- $old := merge (dict) (.metadata.annotations | default dict) $new }}
+{{- /* Chart 0.7.0 recorded these values without the keys that were empty. */}}
+{{- $persistence := get $old "rivermark/persistence" | fromJson }}
+{{- include "rivermark.fillDefaults" (dict "values" $persistence "defaults" ($.Files.Get "defaults.yaml" | fromYaml).persistence) }}
+{{- $_ := set $old "rivermark/persistence" (toJson $persistence) }}
 {{- $delete := printf "kubectl delete statefulset %s --namespace %s" $name $.Release.Namespace }}
 {{- $remedies := dict
   "cluster-tls" (printf "nodes with and without it cannot connect. Keep tls.enabled and tls.cluster so that it stays, or stop all nodes with `%s --cascade=foreground` and upgrade again" $delete)

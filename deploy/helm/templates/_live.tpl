@@ -45,7 +45,7 @@ What the release looks like before this upgrade, as YAML. Without an API server,
 
 {{/* Whether the values ask for an image that neither reloads passwords, nor has the checks that the hooks run. */}}
 {{- define "rivermark.pinsImageWithoutChecks" -}}
-{{ if regexMatch "^v?0\\.[3-6]\\.0$" (.Values.image.tag | default "") }}true{{ end }}
+{{ if regexMatch "^v?0\\.[3-6]\\.0$" .Values.image.tag }}true{{ end }}
 {{- end }}
 
 {{/*
@@ -53,7 +53,7 @@ Whether the hook is to keep the shards, but its image lacks `--keep-shards`. It 
 flag it would add shards, and without a hook, a rollback would delete pods that still have data.
 */}}
 {{- define "rivermark.cannotKeepShards" -}}
-{{ if and (not .Values.shards) (regexMatch "^v?0\\.[3-7]\\.0$" (.Values.image.tag | default "")) }}true{{ end }}
+{{ if and (not .Values.shards) (regexMatch "^v?0\\.[3-7]\\.0$" .Values.image.tag) }}true{{ end }}
 {{- end }}
 
 {{/*

@@ -33,10 +33,6 @@
 {{ .Values.auth.existingSecret | default (include "rivermark.fullname" .) }}
 {{- end }}
 
-{{- define "rivermark.secondPasswordKey" -}}
-{{ .Values.auth.secondPasswordKey | default "second-password" }}
-{{- end }}
-
 {{- define "rivermark.tlsSecretName" -}}
 {{ .Values.tls.existingSecret | default (printf "%s-tls" (include "rivermark.fullname" .)) }}
 {{- end }}

@@ -164,7 +164,7 @@ spec:
         optional: true
         items:
           - {key: {{ quote .Values.auth.passwordKey }}, path: password}
-          - {key: {{ include "rivermark.secondPasswordKey" . | quote }}, path: second-password}
+          - {key: {{ quote .Values.auth.secondPasswordKey }}, path: second-password}
     {{- end }}
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}

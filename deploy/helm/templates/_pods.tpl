@@ -114,7 +114,7 @@ spec:
         {{- with $jobs.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- with concat ($jobs.extraEnvFrom | default list) (.envFrom | default list) }}
+      {{- with concat $jobs.extraEnvFrom (.envFrom | default list) }}
       envFrom: {{- toYaml . | nindent 8 }}
       {{- end }}
       resources: {{- toYaml $jobs.resources | nindent 8 }}

@@ -1,9 +1,5 @@
-{{- define "rivermark.rolloutStrategy" -}}
-{{ (.Values.rollout | default dict).strategy | default "RollingUpdate" }}
-{{- end }}
-
 {{- define "rivermark.forcesRollout" -}}
-{{ if eq (int (.Values.rollout | default dict).forceRevision) (int .Release.Revision) }}true{{ end }}
+{{ if eq (int .Values.rollout.forceRevision) (int .Release.Revision) }}true{{ end }}
 {{- end }}
 
 {{/*
@@ -46,7 +42,7 @@ waits for each. So it stops a pod whatever the state of those with lower ids, an
 */}}
 {{- define "rivermark.checkRollout" -}}
 {{- $rollout := include "rivermark.rollout" . | fromYaml }}
-{{- $isRolling := eq (include "rivermark.rolloutStrategy" .) "RollingUpdate" }}
+{{- $isRolling := eq .Values.rollout.strategy "RollingUpdate" }}
 {{- if and $isRolling (gt (len $rollout.ready) (len $rollout.down)) (not (include "rivermark.forcesRollout" .)) }}
 {{- $name := include "rivermark.fullname" . }}
 {{- $goal := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "goal.toml" "" }}

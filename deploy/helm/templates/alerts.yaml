@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- /* The alerts that need to know what this release should have. */}}
 {{- if .Values.metrics.prometheusRule.enabled }}
 {{- $name := include "rivermark.fullname" . }}

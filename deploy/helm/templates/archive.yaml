@@ -1,6 +1,9 @@
+{{- include "rivermark.prepareValues" . }}
 {{- $archive := .Values.archive }}
 {{- if $archive.location }}
-{{- $args := concat (list "backup" "--follow" $archive.location "--every" $archive.every "--keep-days" (toString $archive.keepDays)) $archive.extraArgs }}
+{{- /* YAML reads `off` as false. */}}
+{{- $days := $archive.keepDays | default "off" | toString }}
+{{- $args := concat (list "backup" "--follow" $archive.location "--every" $archive.every "--keep-days" $days) $archive.extraArgs }}
 {{- $pod := dict "root" . "component" "archive" "args" $args "address" (include "rivermark.httpAddress" .) "waitSeconds" 3600 "restartPolicy" "Always" -}}
 apiVersion: apps/v1
 kind: Deployment

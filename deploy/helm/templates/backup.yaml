@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- $backup := .Values.backup }}
 {{- if $backup.enabled }}
 {{- $args := concat (list "backup" "--into-directory" ($backup.location | default "/backups") "--keep-days" (int $backup.keepDays | toString)) $backup.extraArgs }}

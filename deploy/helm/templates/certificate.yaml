@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- if and .Values.tls.enabled .Values.tls.certManager.issuerRef }}
 {{- $name := include "rivermark.fullname" . }}
 {{- $nodes := include "rivermark.nodesDomain" . }}

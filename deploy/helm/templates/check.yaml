@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- /* The new image checks the new settings, before the upgrade has changed the ConfigMap or any pod. */}}
 {{- $rollout := include "rivermark.rollout" . | fromYaml }}
 {{- $isSkipped := or (include "rivermark.forcesRollout" .) (include "rivermark.pinsImageWithoutChecks" .) }}

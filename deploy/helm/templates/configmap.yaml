@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "rivermark.metadata" (dict "root" .) | nindent 2 }}
@@ -9,5 +10,5 @@ data:
     shards = {{ int . }}
     {{- end }}
     replication = {{ int .Values.replication }}
-    force = {{ .Values.scaling.force | default false }}
+    force = {{ .Values.scaling.force }}
   {{- include "rivermark.configFiles" . | trim | nindent 2 }}

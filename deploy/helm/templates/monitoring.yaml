@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- with .Values.metrics.serviceMonitor }}
 {{- if .enabled }}
 ---
@@ -22,7 +23,7 @@ spec:
 {{- end }}
 {{- end }}
 {{- with .Values.metrics.prometheusRule }}
-{{- if and .enabled (ne (toString .shared) "false") }}
+{{- if and .enabled .shared }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- if .Values.podDisruptionBudget.enabled -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- /*
 A rollout replaces one pod and waits until it is ready, which it cannot be while the others are broken. So if no pod has ever been
 ready, Helm deletes the StatefulSet to make way for this empty one, deletes that too, and creates the new one. The claims stay.

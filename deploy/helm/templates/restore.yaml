@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- /* Hooks, because a rollback applies everything else that its target had once more. */}}
 {{- $mode := include "rivermark.restoreMode" . }}
 {{- $after := .Release.IsInstall | ternary "post-install" "post-upgrade" }}

@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- /* The nodes follow goal.toml by themselves, except that surplus nodes have to be emptied before their pods are deleted. */}}
 {{- $name := include "rivermark.fullname" . }}
 {{- $nodes := int .Values.nodes }}

@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- if not .Values.auth.existingSecret }}
 {{- $auth := .Values.auth }}
 {{- $existing := (lookup "v1" "Secret" .Release.Namespace (include "rivermark.fullname" .)).data | default dict -}}
@@ -10,6 +11,6 @@ data:
   {{ quote $auth.clusterSecretKey }}: {{ get $existing $auth.clusterSecretKey | default (randAlphaNum 48 | b64enc) | quote }}
   {{ quote $auth.passwordKey }}: {{ coalesce (b64enc $auth.password) (get $existing $auth.passwordKey) (randAlphaNum 32 | b64enc) | quote }}
   {{- with $auth.secondPassword }}
-  {{ include "rivermark.secondPasswordKey" $ | quote }}: {{ b64enc . | quote }}
+  {{ quote $auth.secondPasswordKey }}: {{ b64enc . | quote }}
   {{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- if .Values.serviceAccount.create -}}
 apiVersion: v1
 kind: ServiceAccount

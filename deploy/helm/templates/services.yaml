@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- $service := .Values.service -}}
 apiVersion: v1
 kind: Service

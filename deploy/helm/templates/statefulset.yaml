@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- include "rivermark.checkValues" . }}
 {{- include "rivermark.checkUpgrade" . }}
 {{- include "rivermark.checkRollout" . }}
@@ -15,8 +16,8 @@ spec:
   # The first pod cannot become ready without the others.
   podManagementPolicy: Parallel
   updateStrategy:
-    type: {{ include "rivermark.rolloutStrategy" . }}
-    {{- if eq (include "rivermark.rolloutStrategy" .) "RollingUpdate" }}
+    type: {{ .Values.rollout.strategy }}
+    {{- if eq .Values.rollout.strategy "RollingUpdate" }}
     # Without it, a pod that is deleted before the rollout has reached it returns with the old template.
     rollingUpdate: {partition: 0}
     {{- end }}

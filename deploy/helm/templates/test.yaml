@@ -1,3 +1,4 @@
+{{- include "rivermark.prepareValues" . }}
 {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
 {{- $command := list "doctor" }}
 {{- if and .Values.archive.location (not (include "rivermark.pinsImageWithoutChecks" .)) }}

@@ -1,7 +1,7 @@
-{{- $pod := .Values.volumePod | default dict }}
+{{- include "rivermark.prepareValues" . }}
+{{- $pod := .Values.volumePod }}
 {{- if $pod.node }}
 {{- $node := printf "%s-%d" (include "rivermark.fullname" .) (int $pod.node) }}
-{{- $readOnly := ne (toString $pod.readOnly) "false" }}
 {{- $defaults := include "rivermark.containerDefaults" . | fromYaml }}
 {{- $_ := set $defaults "image" ($pod.image | default $defaults.image) -}}
 # A pod's specification is immutable, and a Deployment replaces it.
@@ -49,7 +49,7 @@ spec:
           # Reading a replica takes as much memory as it takes in the node.
           resources: {{- dict "requests" .Values.jobs.resources.requests "limits" .Values.resources.limits | toYaml | nindent 12 }}
           volumeMounts:
-            - {name: data, mountPath: /data, readOnly: {{ $readOnly }}}
+            - {name: data, mountPath: /data, readOnly: {{ $pod.readOnly }}}
             - {name: tmp, mountPath: /tmp}
             {{- with .Values.jobs.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
