@@ -26,11 +26,12 @@ def job(path: str, number: int) -> None:
 class Load:
     """Writes numbered entries and adds numbered jobs through the Service, and keeps track of what was acknowledged."""
 
-    def __init__(self, release: Release) -> None:
+    def __init__(self, release: Release, has_jobs: bool = True) -> None:
+        """RQ needs a cluster of one shard."""
         self.release, self.password = release, release.secret("password")
         self.done = release.directory / "done.txt"
         self.done.touch()
-        self.written = dict.fromkeys([*(f"stream-{index}" for index in range(STREAMS)), "jobs"], 0)
+        self.written = {f"stream-{index}": 0 for index in range(STREAMS)} | ({"jobs": 0} if has_jobs else {})
         self.errors: list[str] = []
         self.longest_wait = 0.0
         self.workers: list[subprocess.Popen[bytes]] = []
@@ -99,11 +100,14 @@ class Load:
         assert not self.errors
         assert [worker.poll() for worker in self.workers] == [None] * len(self.workers), "see workers.log"
         self.check_streams(self.release, written)
-        jobs = set(range(written["jobs"]))
+        jobs = set(range(written.get("jobs", 0)))
         wait_until("all jobs have run", lambda: jobs <= set(map(int, self.done.read_text().split())), 60)
 
     def stop(self) -> None:
         self.stopped.set()
         for thread in self.threads:
             thread.join()
-        self.stop_workers()
+        if "jobs" in self.written:
+            self.stop_workers()
+        else:
+            self.check()

@@ -34,6 +34,10 @@ class Release:
         settings = [f"--set={value}" for value in values]
         return run("helm", "upgrade", self.name, CHART, "--reset-then-reuse-values", *flags, *settings)
 
+    def upgrade_to_defaults(self) -> None:
+        """Keeps no value of earlier revisions."""
+        run("helm", "upgrade", self.name, CHART, "--reset-values", *WAIT, f"--set={COMMON_VALUES}")
+
     def restart(self) -> float:
         """Returns how many seconds the rollout has taken."""
         started = time.monotonic()
@@ -101,6 +105,10 @@ class Release:
             raise ConnectionError("no pod is ready")
         with urllib.request.urlopen(f"http://{endpoints[min(endpoints)]}:8379/v1/status", timeout=30) as response:
             return json.load(response)
+
+    def shards(self) -> list[Resource]:
+        """Those that hold data."""
+        return [shard for shard in self.status()["shards"] if shard["slots"]]
 
     def settle(self, nodes: int) -> None:
         def is_settled() -> bool:

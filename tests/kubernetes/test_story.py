@@ -19,8 +19,8 @@ from programs import CHART, ROOT, binary, issue_certificate, run, wait_until
 from release import WAIT, Release
 
 BRIEFLY = ["--wait", "--timeout=10s"]
-SINGLE = "nodes=1,replication=1,shards=1,preStopSeconds=0"
-EARLIER_COMMIT, EARLIER_VERSION = "1b19b6f", "0.6.0"
+SINGLE = "nodes=1,replication=1,preStopSeconds=0"
+EARLIER_COMMIT, EARLIER_VERSION = "6157036", "0.7.0"
 WRONG_IMAGE = '{"spec": {"containers": [{"name": "rivermark", "image": "rivermark:absent"}]}}'
 BUCKET_VALUES = {
     "jobs": {
@@ -64,15 +64,21 @@ def certificates(cluster: Cluster) -> Path:
 
 
 @pytest.fixture(scope="module")
-def release(cluster: Cluster, certificates: Path) -> Release:
-    """It starts with the chart and the image of the previous release."""
+def earlier_chart(cluster: Cluster) -> Path:
+    """That of the previous release, whose image it imports."""
     images.import_rivermark(images.released_binary(EARLIER_COMMIT, cluster.directory), EARLIER_VERSION)
     run("git", "-C", ROOT, "archive", f"--output={cluster.directory}/chart.tar", EARLIER_COMMIT, "deploy/helm")
     run("tar", "-C", cluster.directory, "-xf", cluster.directory / "chart.tar")
+    return cluster.directory / "deploy/helm"
+
+
+@pytest.fixture(scope="module")
+def release(cluster: Cluster, certificates: Path, earlier_chart: Path) -> Release:
+    """It starts with the chart and the image of the previous release."""
     release = Release(cluster, "rivermark")
     # Routers without certificates can join, and the load needs none.
     tls = "tls.enabled=true,tls.existingSecret=certificate,tls.allowPlaintext=true,tls.cluster=false"
-    release.install(tls, f"shards=1,image.tag={EARLIER_VERSION}", chart=cluster.directory / "deploy/helm")
+    release.install(tls, f"shards=1,image.tag={EARLIER_VERSION}", chart=earlier_chart)
     release.settle(3)
     return release
 
@@ -138,7 +144,7 @@ def accepts(release: Release, password: str) -> set[bool]:
 
 
 def test_an_upgrade_from_the_previous_release(release: Release, load: Load) -> None:
-    # A node of the previous release ends its blocked workers when it stops, so they need their routers from the start.
+    # RQ's workers keep their connections only through routers, so they need those from the start.
     start_application(load)
     password, uids = release.secret("password"), release.uids()
     notes = release.upgrade("image.tag=test", flags=[*WAIT, f"--values={CHART}/examples/job-queues.yaml"])
@@ -326,7 +332,7 @@ def test_a_new_installation_continues_with_the_volumes(release: Release, running
     run("helm", "uninstall", release.name)
     wait_until("the pods are gone", lambda: not release.pods())
     # The values for Argo CD, and for Kubernetes before 1.35.
-    release.install("shards=1,persistence.size=30Gi,scaling.hook=false,placement.nodeZones={a,b,c}")
+    release.install("persistence.size=30Gi,scaling.hook=false,placement.nodeZones={a,b,c}")
     release.settle(3)
     wait_until("the Service has its new address", lambda: serves(release))
     running_load.check_streams(release, running_load.written)
@@ -340,11 +346,12 @@ def test_the_archive_is_restored_with_tls(
     restored = Release(cluster, "rivermark-tls")
     # More nodes than replicas, so that one has to join while Helm waits.
     restored.install(
-        "nodes=4,tls.enabled=true,tls.existingSecret=certificate,tls.allowPlaintext=true",
+        "nodes=4,shards=3,tls.enabled=true,tls.existingSecret=certificate,tls.allowPlaintext=true",
         "restore.files={s3://backups/archive},restore.extraArgs={--archive}",
         flags=bucket_flags,
     )
     restored.settle(4)
+    assert len(restored.shards()) == 3
     running_load.check_streams(restored, running_load.written)
     tls = {"port": 6380, "ssl": True, "ssl_ca_certs": str(certificates / "ca.crt"), "ssl_check_hostname": False}
     assert restored.client(**tls).xlen("stream-0") == running_load.written["stream-0"]
@@ -357,6 +364,49 @@ def test_the_archive_is_restored_with_tls(
     restored.remove()
 
 
+def test_a_default_cluster_of_the_previous_release_keeps_its_shards(cluster: Cluster, earlier_chart: Path) -> None:
+    release = Release(cluster, "rivermark-kept")
+    release.install(f"image.tag={EARLIER_VERSION}", chart=earlier_chart)
+    release.settle(3)
+    assert len(release.shards()) == 3
+    wait_until("the Service leads to the pods", lambda: serves(release))
+    load, uids = Load(release, has_jobs=False), release.uids()
+    wait_until("all writers work", lambda: all(load.written.values()))
+
+    release.upgrade_to_defaults()
+    release.settle(3)
+    assert not set(uids.values()) & set(release.uids().values())
+    wait_until("the upgrade is finished", lambda: release.execute("cluster", "finish-upgrade") is not None, 60)
+    # The new pods have had the new goal file from their start, and read it every second.
+    time.sleep(5)
+    release.settle(3)
+    assert len(release.shards()) == 3
+    load.check()
+
+    # The hook runs for more nodes than shards, where `cluster scale` alone would add one.
+    release.upgrade("nodes=5")
+    release.settle(5)
+    release.upgrade("nodes=4")
+    release.settle(4)
+    assert release.jobs("scale")
+    assert len(release.shards()) == 3
+    load.stop()
+    release.remove()
+
+
+def test_a_default_cluster_has_one_shard_until_shards_is_set(cluster: Cluster) -> None:
+    release = Release(cluster, "rivermark-new")
+    release.install()
+    release.settle(3)
+    assert len(release.shards()) == 1
+    uids = release.uids()
+    release.upgrade("shards=3")
+    wait_until("there are three shards", lambda: len(release.shards()) == 3)
+    release.settle(3)
+    assert release.uids() == uids
+    release.remove()
+
+
 @pytest.mark.parametrize(
     ("name", "mistake"),
     [("pending", "placement.machines=required"), ("crashing", "config.no-such-setting=1")],
@@ -365,7 +415,7 @@ def test_the_archive_is_restored_with_tls(
 def test_an_upgrade_repairs_an_installation(cluster: Cluster, name: str, mistake: str) -> None:
     release = Release(cluster, f"rivermark-{name}")
     with pytest.raises(AssertionError, match="INSTALLATION FAILED"):
-        release.install(mistake, flags=BRIEFLY)
+        release.install("shards=3", mistake, flags=BRIEFLY)
     release.upgrade("placement.machines=preferred,config.no-such-setting=null")
     release.settle(3)
     assert not release.jobs("scale")
@@ -383,7 +433,7 @@ def test_one_node_grows_to_three_copies_and_back(cluster: Cluster) -> None:
     release.client().xadd("orders", {"item": "book"})
     release.upgrade("nodes=3,replication=3,shards=2")
     release.settle(3)
-    assert [len(shard["replicas"]) for shard in release.status()["shards"] if shard["slots"]] == [3, 3]
+    assert [len(shard["replicas"]) for shard in release.shards()] == [3, 3]
     with pytest.raises(AssertionError, match="pre-upgrade hooks failed"):
         release.upgrade("nodes=1,replication=1")
     assert "with a replication of 1" in run("kubectl", "logs", f"job/{release.name}-scale", "--all-containers")
