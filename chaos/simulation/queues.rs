@@ -78,7 +78,7 @@ impl SimulatedQueues {
             join3(self.workload.run(&is_over), policies::change(self.spec, &is_over), watch).await;
         worked?;
         self.workload.settle().await?;
-        policies::check(&rounds).await
+        policies::check(self.spec, &rounds).await
     }
 
     pub fn recorded(&self) -> Vec<Queue> {

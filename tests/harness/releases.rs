@@ -21,6 +21,7 @@ pub const RELEASES: &[Release] = &[
     Release { commit: "61a2cf4", protocol_version: 9, has_backup: true },
     Release { commit: "496160b", protocol_version: 10, has_backup: true },
     Release { commit: "1b19b6f", protocol_version: 11, has_backup: true },
+    Release { commit: "6157036", protocol_version: 12, has_backup: true },
 ];
 
 impl Release {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rivermark_tests::Reply as Wire;
+use rivermark_types::versions;
 use rivermark_workload::replies::field;
 use rivermark_workload::{Connection, Nodes};
 use tokio::time::sleep;
@@ -18,6 +19,8 @@ const PAUSE: Duration = Duration::from_millis(700);
 const ROUNDS_MAX: i64 = 30;
 /// In the year 2096.
 const DUE_MS: &str = "4000000000000";
+/// No stream reaches it.
+const RETAIN_BYTES: &str = "1000000000";
 
 /// A round in which every command was acknowledged. Its number is in its options, and odd rounds delete their default.
 pub struct Round {
@@ -39,7 +42,8 @@ impl Round {
     async fn run(&self, connection: &mut Connection) -> Result<()> {
         let Self { number, pattern, source, target } = self;
         let group = ["ACKWAIT", &self.ack_wait_ms().to_string(), "MAXDELIVER", "3", "DEADLETTER", "dead:*"];
-        ask(connection, &[&["XDEFAULT", "SET", pattern, "DELAY-FIELD", "due"], &group[..]].concat()).await?;
+        let stream = ["DELAY-FIELD", "due", "RETAIN-BYTES", RETAIN_BYTES];
+        ask(connection, &[&["XDEFAULT", "SET", pattern], &stream[..], &group[..]].concat()).await?;
         ask(connection, &["XGROUP", "CREATE", source, "group", "0", "MKSTREAM"]).await?;
         ask(connection, &["XADD", source, "*", "due", DUE_MS]).await?;
         ask(connection, &["XGROUP", "SETPOLICY", source, "group", "PREFETCH", &number.to_string()]).await?;
@@ -73,7 +77,7 @@ pub async fn change(spec: ClusterSpec, is_over: impl Fn() -> bool) -> Vec<Round>
 
 /// # Errors
 /// If the cluster does not serve.
-pub async fn check(rounds: &[Round]) -> Result<Vec<String>> {
+pub async fn check(spec: ClusterSpec, rounds: &[Round]) -> Result<Vec<String>> {
     let mut connection = connect(1).await?;
     let defaults = ask(&mut connection, &["XDEFAULT", "LIST"]).await?;
     let mut findings =
@@ -102,5 +106,25 @@ pub async fn check(rounds: &[Round]) -> Result<Vec<String>> {
             }
         }
     }
+    // After an upgrade, a shard may not have the new version yet.
+    if let Some(round) = rounds.iter().find(|round| round.keeps_default())
+        && spec.version >= versions::KEPT_DEAD_LETTERS
+    {
+        findings.extend(check_dead_letter_stream(&mut connection, round).await?);
+    }
     Ok(findings)
+}
+
+/// The dead-letter stream of a round matches the round's pattern. It must get all of the default but its retention.
+async fn check_dead_letter_stream(connection: &mut Connection, round: &Round) -> Result<Option<String>> {
+    let key = &format!("dead:{}", round.source);
+    // A full node refuses it.
+    if ask(connection, &["XADD", key, "*", "n", "1"]).await.is_err() {
+        return Ok(None);
+    }
+    let info = ask(connection, &["XINFO", "POLICY", key]).await?;
+    ask(connection, &["DEL", key]).await?;
+    let is_right = field(&info, "retain-bytes") == Some(&Wire::Integer(0))
+        && field(&info, "delay-field") == Some(&Wire::Bulk("due".into()));
+    Ok((!is_right).then(|| format!("{key} must have its default policy without the retention: {info:?}")))
 }

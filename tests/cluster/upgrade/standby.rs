@@ -313,7 +313,8 @@ fn the_follower_refuses_a_site_without_points_and_names_the_fix() {
 
 #[test]
 fn a_backup_of_a_standby_is_one_instant_once_its_nodes_are_upgraded() {
-    for_builds(is_previous, |old| {
+    let is_0_6_0 = |release: &Release| release.protocol_version == versions::POINTS;
+    for_builds(is_0_6_0, |old| {
         let source = Cluster::start_build(old, 1, 1);
         let mut standby = Cluster::start_build(old, 1, 2);
         let operator = Operator::new();

@@ -196,6 +196,18 @@ impl DefaultPolicy {
         matching.max_by_key(|default| (is_exact(default), default.pattern.len()))
     }
 
+    /// The policy for the stream with this name. A pattern often matches its own dead-letter streams too, such as `jobs:*` with
+    /// `*:dead`, and the retention that is meant for finished jobs would delete the failed ones.
+    pub fn for_stream(&self, name: &[u8], version: u32) -> StreamPolicy {
+        let template = self.group.as_ref().and_then(|group| group.dead_letter.as_ref());
+        if version >= versions::KEPT_DEAD_LETTERS
+            && template.is_some_and(|it| is_dead_letter_stream(it, name))
+        {
+            return StreamPolicy { retain_age_s: 0, retain_bytes: 0, ..self.stream.clone() };
+        }
+        self.stream.clone()
+    }
+
     /// The policy for a group of the stream with this name.
     pub fn for_group_of(&self, name: &[u8]) -> Option<GroupPolicy> {
         let expand = |template: &Bytes| match template.iter().position(|byte| *byte == b'*') {
@@ -213,6 +225,16 @@ impl DefaultPolicy {
             stream: self.stream.detached(),
             group: self.group.as_ref().map(GroupPolicy::detached),
         }
+    }
+}
+
+/// Whether the DEADLETTER of a default policy can stand for this name.
+pub fn is_dead_letter_stream(template: &[u8], name: &[u8]) -> bool {
+    match template.iter().position(|byte| *byte == b'*') {
+        Some(star) => {
+            name.strip_prefix(&template[..star]).is_some_and(|rest| rest.ends_with(&template[star + 1..]))
+        }
+        None => template == name,
     }
 }
 

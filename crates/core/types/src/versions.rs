@@ -5,11 +5,11 @@
 
 /// The protocol version of this release, which nodes report to each other. Raise it once for a release that has a new message,
 /// command or setting, or changes the digests of machines, and keep the former one in [`PREVIOUS`].
-pub const PROTOCOL_VERSION: u32 = 12;
+pub const PROTOCOL_VERSION: u32 = 13;
 /// The version of the previous release. A node serves no client below it, so only machines, which replay old logs, need to know
 /// the versions before it.
-pub const PREVIOUS: u32 = 11;
-pub const PREVIOUS_RELEASE: &str = "0.6.0";
+pub const PREVIOUS: u32 = 12;
+pub const PREVIOUS_RELEASE: &str = "0.7.0";
 
 /// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;
@@ -131,3 +131,6 @@ pub const REDIS_8_VALUES: u32 = 12;
 pub const READ_SCRIPTS: u32 = 12;
 /// A change to a group's consumers makes the group forget the skipped ids that have left the stream.
 pub const TRIMMED_SKIPS: u32 = 12;
+
+/// The dead-letter streams of a default policy do not get its retention.
+pub const KEPT_DEAD_LETTERS: u32 = 13;

@@ -100,12 +100,11 @@ pub(super) fn create_with_default(change: &mut Change<'_>, key: &StreamKey) -> b
     if change.queues.cluster.defaults.is_empty() || change.keyspace.contains(key) {
         return false;
     }
-    let default = change
-        .queues
-        .default_for(key, change.version())
-        .filter(|default| default.stream != StreamPolicy::default());
-    let Some(default) = default else { return false };
-    change.keyspace.get_or_create(key).change_policy(|state| state.head.options = default.stream.clone());
+    let version = change.version();
+    let options =
+        change.queues.default_for(key, version).map(|default| default.for_stream(key.name(), version));
+    let Some(options) = options.filter(|options| *options != StreamPolicy::default()) else { return false };
+    change.keyspace.get_or_create(key).change_policy(|state| state.head.options = options);
     true
 }
 

@@ -132,9 +132,9 @@ fn a_key_that_changes_its_type_is_replaced() {
 }
 
 #[test]
-fn a_standby_of_the_previous_version_gets_a_changed_collection_whole() {
+fn a_standby_from_before_spans_gets_a_changed_collection_whole() {
     let mut source = filled(TYPES[0].0);
-    let mut copy = standby(versions::PREVIOUS);
+    let mut copy = standby(versions::MEMBER_SPANS - 1);
     let whole = catch_up(&mut copy, &source);
     run(&mut source, TYPES[0].0, MEMBERS);
     assert!(catch_up(&mut copy, &source) > whole);

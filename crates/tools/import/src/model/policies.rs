@@ -5,6 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use redis::Value;
+use rivermark_commands::policy::is_dead_letter_stream;
 use rivermark_types::glob::{glob_matches, is_literal};
 
 use super::{ApproxTime, Info, Key, Name, bytes, count, integer};
@@ -212,6 +213,10 @@ impl DefaultPolicy {
         let known = if group.is_some() { OF_GROUP } else { OF_STREAM };
         let mut options = self.options.clone();
         options.retain(|name, _| known.iter().any(|(known, _)| known == name));
+        if self.options.get("deadletter").is_some_and(|template| is_dead_letter_stream(template, &key.name.0))
+        {
+            options.retain(|name, _| !matches!(*name, "retain-age" | "retain-bytes"));
+        }
         if let Some(template) = options.get_mut("deadletter")
             && let Some(star) = template.iter().position(|byte| *byte == b'*')
         {

@@ -4,7 +4,7 @@ use rivermark_commands::command::ClusterInfo;
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_protocol::Parsed;
 use rivermark_protocol::commands::parsed::{NodeCommand, QueueRequest};
-use rivermark_types::EntryId;
+use rivermark_types::{EntryId, versions};
 
 use crate::queues::shards::{START, Shards, cluster_info, ids};
 use crate::text::parse;
@@ -114,6 +114,29 @@ fn idempotent_ids_are_forgotten_in_the_order_in_which_they_were_added() {
         assert_eq!(add(&mut shards, id, due), first, "{id}");
     }
     assert_eq!((shards.stream("j").delayed, shards.integer("XLEN j")), (3, 1));
+}
+
+#[test]
+fn a_default_policy_keeps_its_own_dead_letters_but_older_logs_replay_as_they_did() {
+    for (version, kept) in [(versions::KEPT_DEAD_LETTERS - 1, 0), (versions::KEPT_DEAD_LETTERS, 1)] {
+        let mut shards = Shards::at_version(version);
+        let Parsed::Node(NodeCommand::Queue(QueueRequest::SetDefault(default))) =
+            parse("XDEFAULT SET j* ACKWAIT 500 MAXDELIVER 1 DEADLETTER *:dead RETAIN-AGE 60")
+        else {
+            panic!("no default")
+        };
+        shards.everywhere(&Command::ClusterInfo(Box::new(ClusterInfo {
+            defaults: vec![*default],
+            ..cluster_info()
+        })));
+        shards.ok("XGROUP CREATE j g 0 MKSTREAM");
+        shards.run("XADD j * n 1");
+        shards.read("a", 1);
+        shards.wait(10_000);
+        assert_eq!(shards.integer("XLEN j:dead"), 1);
+        shards.wait(100_000);
+        assert_eq!((shards.integer("XLEN j"), shards.integer("XLEN j:dead")), (0, kept), "version {version}");
+    }
 }
 
 #[test]
