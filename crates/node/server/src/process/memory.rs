@@ -9,8 +9,8 @@ use super::cgroup::{Hierarchy, Read, read_file};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RealMemory {
     pub limit_bytes: u64,
-    /// The memory not used by this process or by others under the same limit. The page cache counts as available,
-    /// because the kernel drops it first.
+    /// The memory not used by this process or by others under the same limit. The page cache and the cache of ZFS count as
+    /// available, because the kernel drops them first.
     pub available_bytes: u64,
 }
 
@@ -52,7 +52,7 @@ pub fn real_memory() -> Option<RealMemory> {
 fn measure(groups: &[ControlGroup], read: Read<'_>) -> Option<RealMemory> {
     let machine = read(Path::new("/proc/meminfo"));
     let total = number_after(&machine, "MemTotal:")? * 1024;
-    let available_bytes = number_after(&machine, "MemAvailable:")? * 1024;
+    let available_bytes = (number_after(&machine, "MemAvailable:")? * 1024 + zfs_cache(read)).min(total);
     let mut least = RealMemory { limit_bytes: total, available_bytes };
     for ControlGroup { directory, version } in groups {
         let number = |file| read(&directory.join(file)).trim().parse::<u64>().ok();
@@ -66,6 +66,17 @@ fn measure(groups: &[ControlGroup], read: Read<'_>) -> Option<RealMemory> {
         least.available_bytes = least.available_bytes.min(limit.saturating_sub(used));
     }
     Some(least)
+}
+
+/// How far the cache of ZFS can shrink. Linux leaves it out of `MemAvailable`, and charges it to no control group.
+fn zfs_cache(read: Read<'_>) -> u64 {
+    let statistics = read(Path::new("/proc/spl/kstat/zfs/arcstats"));
+    // A line has a name, a type and a value.
+    let value = |name: &str| {
+        let line = statistics.lines().find(|line| line.split_whitespace().next() == Some(name))?;
+        line.split_whitespace().nth(2)?.parse::<u64>().ok()
+    };
+    value("size").zip(value("c_min")).map_or(0, |(size, least)| size.saturating_sub(least))
 }
 
 fn control_groups(read: Read<'_>) -> Vec<ControlGroup> {
@@ -102,6 +113,28 @@ mod tests {
     fn without_control_groups_the_machine_is_the_limit() {
         assert_eq!(measured(&[MACHINE]), Some((1_024_000, 512_000)));
         assert_eq!(measured(&[]), None);
+    }
+
+    #[test]
+    fn the_cache_of_zfs_is_available_down_to_its_minimum_but_not_beyond_a_containers_limit() {
+        let cache = |size: u64| {
+            format!(
+                "9 1 0x01 4 192 1 2\nname type data\nc_min    4 100000\nl2_size  4 7\nsize     4 {size}\n"
+            )
+        };
+        const FILE: &str = "/proc/spl/kstat/zfs/arcstats";
+        for (size, available) in [(400_000, 812_000), (50_000, 512_000), (900_000, 1_024_000)] {
+            assert_eq!(measured(&[MACHINE, (FILE, &cache(size))]), Some((1_024_000, available)), "{size}");
+        }
+        let in_container = measured(&[
+            MACHINE,
+            (FILE, &cache(400_000)),
+            ("/proc/self/cgroup", "0::/node\n"),
+            ("/proc/self/mountinfo", "30 23 0:26 / /cg rw - cgroup2 cgroup2 rw\n"),
+            ("/cg/node/memory.max", "10000"),
+            ("/cg/node/memory.current", "1000"),
+        ]);
+        assert_eq!(in_container, Some((10_000, 9_000)));
     }
 
     #[test]
