@@ -85,3 +85,18 @@ fn without_space_for_spools_a_worker_still_gets_its_batch() {
     let cluster = start("maxdisk-clients = 0");
     with_slow_exports(&cluster, 4, 2, |connection| take_batch(connection, 8, 4));
 }
+
+#[test]
+fn the_soft_limit_spares_a_client_until_it_stops_reading() {
+    let cluster = start("client-output-buffer-limit = 'normal 0 1mb 2'");
+    let connection = &mut cluster.connect(0);
+    let mut client = cluster.connect(0);
+    client.send(b"XRANGE audit - +\r\n").expect("sent");
+    // At this rate, the node's socket has no room for more bytes for longer than the limit.
+    for _ in 0..120 {
+        client.stream().read_exact(&mut [0; 10_000]).expect("it stays connected");
+        sleep(Duration::from_millis(50));
+    }
+    assert_eq!(disconnections(connection), 0);
+    cluster.wait_until("the client that has stopped is disconnected", |_| disconnections(connection) == 1);
+}

@@ -288,8 +288,7 @@ impl Connection {
     /// Waits for the next event, and reports it to the pipeline.
     async fn wait(&mut self) {
         let wanted = self.interest();
-        let mut wake_at =
-            self.idle_deadline().into_iter().chain(self.slow_deadline()).chain(self.stall.next_probe()).min();
+        let mut wake_at = self.idle_deadline().into_iter().chain(self.stall.next_probe()).min();
         let is_reading = wanted.is_some_and(Interest::is_readable);
         if !is_reading && !self.client.is_gone() && self.pipeline.close_mode() == CloseMode::No {
             // The end of the input may be behind requests for which there is no room yet.
@@ -365,14 +364,7 @@ impl Connection {
         (!max.is_zero() && !is_waiting).then(|| self.last_active + max)
     }
 
-    fn slow_deadline(&self) -> Option<Instant> {
-        // The limits are behind a lock, and few clients are above them.
-        let since = self.above_soft_since?;
-        let limit = self.node.config.client_output_buffer_limit.get().normal();
-        Some(since + Duration::from_secs(limit.soft_s))
-    }
-
-    /// Whether the client reads its replies too slowly for `client-output-buffer-limit`.
+    /// Whether the client has exceeded `client-output-buffer-limit`. The soft limit counts only the time in which it reads nothing.
     fn is_too_slow(&mut self) -> bool {
         let waiting = self.unsent_bytes() as u64;
         if waiting == 0 {
@@ -382,7 +374,8 @@ impl Connection {
         let limit = self.node.config.client_output_buffer_limit.get().normal();
         self.above_soft_since =
             limit.is_above_soft(waiting).then(|| self.above_soft_since.unwrap_or_else(Instant::now));
-        let is_too_slow = limit.is_exceeded(waiting, self.above_soft_since.map(|since| since.elapsed()));
+        let stopped_for = self.above_soft_since.map(|since| since.elapsed().min(self.stall.full_for()));
+        let is_too_slow = limit.is_exceeded(waiting, stopped_for);
         if is_too_slow {
             self.node
                 .telemetry
@@ -876,7 +869,7 @@ impl Connection {
             Ok(()) if self.work >= YIELD_BUDGET => {}
             Ok(()) if self.waits_for_socket() => {
                 let now = Instant::now();
-                self.stall.note_refused(now);
+                self.stall.note_refused(now, self.stream.socket().undelivered_bytes());
                 self.output_waits_since.get_or_insert(now);
                 self.pipeline.observe(Event::SocketFull);
             }

@@ -13,6 +13,8 @@ const ALLOWANCE_MAX: Duration = Duration::from_secs(8);
 pub(super) struct Stall {
     /// When the socket first and last refused bytes, unless it has accepted some since.
     refused: Option<(Instant, Instant)>,
+    /// How many bytes were in the socket when it last refused more.
+    undelivered: usize,
     /// A client that has gone on after a pause may take a longer one.
     allowance: Duration,
     /// When requests were last spooled. A client that is still sending its pipeline has not stopped.
@@ -20,7 +22,11 @@ pub(super) struct Stall {
 }
 
 impl Stall {
-    pub(super) fn note_refused(&mut self, now: Instant) {
+    /// On a slow link, bytes leave the socket long before it has room for more. That is progress too.
+    pub(super) fn note_refused(&mut self, now: Instant, undelivered: usize) {
+        if std::mem::replace(&mut self.undelivered, undelivered) != undelivered {
+            self.note_accepted();
+        }
         self.refused = Some((self.refused.map_or(now, |(first, _)| first), now));
     }
 
@@ -34,7 +40,7 @@ impl Stall {
         self.sent_at = Some(now);
     }
 
-    /// For how long the socket has accepted nothing.
+    /// For how long the socket has neither accepted nor delivered anything.
     pub(super) fn full_for(&self) -> Duration {
         self.refused.map_or(Duration::ZERO, |(first, last)| last - first)
     }
@@ -61,8 +67,8 @@ mod tests {
         let mut stall = Stall::default();
         let now = Instant::now();
         for (pause_s, stalled_s) in [(1, 1), (3, 0), (20, 12), (20, 12)] {
-            stall.note_refused(now);
-            stall.note_refused(now + Duration::from_secs(pause_s));
+            stall.note_refused(now, 0);
+            stall.note_refused(now + Duration::from_secs(pause_s), 0);
             assert_eq!(stall.duration(), Duration::from_secs(stalled_s));
             stall.note_accepted();
             assert_eq!((stall.duration(), stall.next_probe()), (Duration::ZERO, None));
@@ -73,9 +79,19 @@ mod tests {
     fn a_client_that_is_sending_has_not_stopped() {
         let mut stall = Stall::default();
         let now = Instant::now();
-        stall.note_refused(now);
+        stall.note_refused(now, 0);
         stall.note_sending(now + Duration::from_secs(9));
-        stall.note_refused(now + Duration::from_secs(10));
+        stall.note_refused(now + Duration::from_secs(10), 0);
         assert_eq!((stall.duration(), stall.full_for()), (Duration::from_secs(1), Duration::from_secs(10)));
+    }
+
+    #[test]
+    fn a_client_has_not_stopped_while_bytes_leave_its_full_socket() {
+        let mut stall = Stall::default();
+        let now = Instant::now();
+        for (second, undelivered, full_s) in [(0, 9000, 0), (5, 9000, 5), (6, 7500, 0), (8, 7500, 2)] {
+            stall.note_refused(now + Duration::from_secs(second), undelivered);
+            assert_eq!(stall.full_for(), Duration::from_secs(full_s), "{second}");
+        }
     }
 }
