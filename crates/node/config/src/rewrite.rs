@@ -1,7 +1,8 @@
 //! CONFIG REWRITE: changes values in the configuration file, and keeps everything else in it, including comments.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::Write;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use anyhow::anyhow;
@@ -10,6 +11,9 @@ use toml_edit::{DocumentMut, Item, TomlError};
 
 use crate::{Config, SETTINGS};
 
+const READABLE_BY_ALL: u32 = 0o004;
+const OF_OWNER: u32 = 0o700;
+
 /// Writes the live settings to the file. A setting that the file does not have is only added if its value is
 /// not the default.
 ///
@@ -17,7 +21,14 @@ use crate::{Config, SETTINGS};
 /// The file cannot be read, is no longer valid TOML, or cannot be written. In that case it is unchanged.
 pub fn rewrite(file: &Path, config: &Config) -> anyhow::Result<()> {
     let text = text_file::read_with_mark(file)?;
-    replace(file, rewritten(&text, config)?.as_bytes())?;
+    let mut mode = std::fs::metadata(file)?.mode();
+    let has_password =
+        config.requirepass_file.as_os_str().is_empty() && config.requirepass.get().reveal().is_some();
+    // The password may have come from a variable or from CONFIG SET, into a file that was never meant to have one.
+    if has_password && mode & READABLE_BY_ALL != 0 {
+        mode &= OF_OWNER;
+    }
+    replace(file, rewritten(&text, config)?.as_bytes(), mode)?;
     Ok(())
 }
 
@@ -58,12 +69,12 @@ fn restore_encoding(old: &str, new: &str) -> String {
 }
 
 /// Replaces the file atomically: after a crash there is either the old file or the new one.
-fn replace(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
+fn replace(file: &Path, bytes: &[u8], mode: u32) -> std::io::Result<()> {
     let mut name = file.file_name().unwrap_or_default().to_owned();
     name.push(".rewritten");
     let temporary = file.with_file_name(name);
-    let mut new = File::create(&temporary)?;
-    new.set_permissions(std::fs::metadata(file)?.permissions())?;
+    let mut new = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    new.set_permissions(Permissions::from_mode(mode))?;
     new.write_all(bytes)?;
     new.sync_all()?;
     std::fs::rename(&temporary, file)?;
@@ -91,6 +102,18 @@ mod tests {
             after(text, &[("maxclients", "6"), ("protected-mode", "no"), ("requirepass", "pq")]),
             "# a node\nmaxclients = 6 # few\nport = 7000\n\nprotected-mode = false\nrequirepass = \"pq\"\n"
         );
+    }
+
+    #[test]
+    fn a_file_that_gets_a_password_is_no_longer_readable_by_all() {
+        for (password, before, after) in [("", 0o644, 0o644), ("pq", 0o664, 0o600), ("pq", 0o640, 0o640)] {
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            std::fs::set_permissions(&file, Permissions::from_mode(before)).expect("it is ours");
+            let config = Config::default();
+            config.requirepass.set(crate::Secret::new(password));
+            rewrite(file.path(), &config).expect("rewritten");
+            assert_eq!(std::fs::metadata(&file).expect("it exists").mode() & 0o777, after, "{before:o}");
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufWriter, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -39,6 +40,7 @@ impl Files {
             let prefix = format!("rivermark-chaos-{seed}-");
             tempfile::Builder::new()
                 .prefix(&prefix)
+                .permissions(fs::Permissions::from_mode(0o700))
                 .disable_cleanup(is_kept)
                 .tempdir_in(parent.canonicalize()?)
         };

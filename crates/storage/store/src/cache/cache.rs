@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use rivermark_fs::{FileSystem, OsFileSystem};
 use rivermark_types::limits::{CACHE_KEY_BYTES_MAX, CACHE_VALUE_BYTES_MAX};
 
 use super::error::CacheError;
@@ -80,7 +81,7 @@ impl Cache {
     }
 
     fn open_on_this_thread(directory: &Path) -> Result<Self, CacheError> {
-        std::fs::create_dir_all(directory).map_err(StorageError::at("create directory", directory))?;
+        OsFileSystem.create_directory(directory).map_err(StorageError::at("create directory", directory))?;
         let mut marker = MarkerFile::open(directory)?;
         let found = marker.read()?;
         // If sled crashes the process while opening or verifying, the next start finds this marker and wipes the cache.
