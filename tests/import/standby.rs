@@ -190,6 +190,19 @@ fn replace_saves_the_entries_that_it_deletes() {
 }
 
 #[test]
+fn a_standby_keeps_its_password_if_its_source_has_none() {
+    let (mut source, mut target, clusters) = two_clusters();
+    let follower = "ACL SETUSER follower on >secret ~* &* +@all";
+    source.run(&format!("{follower}; ACL SETUSER ann on"));
+    target.run(&format!("{follower}; CONFIG SET requirepass hunter2"));
+    let sites = format!("127.0.0.1:{} --to redis://follower:secret@127.0.0.1:{}", source.port, target.port);
+    let mut following = Import::start(&format!("{sites} --standby --users"), &[]);
+    following.prints("The user default is not copied");
+    wait_until("the other users are copied", || target.send("ACL USERS") == source.send("ACL USERS"));
+    assert!(Client::open(clusters[1].port(0)).send("DBSIZE").is_error());
+}
+
+#[test]
 fn a_standby_notices_a_replaced_stream_and_outlasts_a_full_memory_and_its_operators_mistakes() {
     let (mut source, mut target, clusters) = two_clusters();
     source.run("XADD s 1 v old; XADD s 2 v same; XADD t 1 v new; XADD t 2 v same; ACL SETUSER ann on");

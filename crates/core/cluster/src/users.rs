@@ -253,6 +253,12 @@ pub struct Users {
 }
 
 impl Users {
+    /// Whether the stored user `default` lets in a client without a password. `None` if the nodes' configuration decides that.
+    pub fn is_default_open(&self) -> Option<bool> {
+        let user = &self.get(DEFAULT_USER)?.user;
+        Some(user.login == Login::Enabled && user.passwords == Passwords::NoPass)
+    }
+
     /// The epoch of the latest change to any user; zero if there was none. Within one cluster, equal versions
     /// mean equal users.
     pub fn version(&self) -> u64 {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 use rivermark_cluster::{Command, Recovery, Topology};
 use rivermark_commands::Query;
 use rivermark_commands::codec::WireValue;
@@ -15,6 +15,8 @@ use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{EntryId, NodeId};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::backup_client::BackupClient;
+use rivermark_wire::peer::StatusRequest;
+use rivermark_wire::peer::peer_client::PeerClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -23,6 +25,7 @@ use crate::bucket::root_cause;
 use crate::listing::{decoded, encoded};
 
 const PAUSE: Duration = Duration::from_millis(100);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to the cluster. It is not awaited if the command needs no cluster.
 pub type ConnectFuture<'a> = LocalBoxFuture<'a, anyhow::Result<AdminClient>>;
@@ -122,6 +125,22 @@ impl RemoteCluster {
 
     pub async fn propose(&self, command: &Command) -> anyhow::Result<()> {
         self.operator.propose(command).await.map(drop).context("cannot change the cluster's metadata")
+    }
+
+    /// Whether a client without a password is refused. If no node answers, the safe assumption is that it is.
+    pub async fn requires_password(&self) -> bool {
+        if let Some(is_open) = self.topology.users().is_default_open() {
+            return !is_open;
+        }
+        let has_password = async |node: &NodeId| {
+            let mut client = PeerClient::new(self.operator.channel(*node)?);
+            let status = tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest::default()));
+            status.await.ok()?.ok()?.into_inner().has_password
+        };
+        let answers = Vec::from_iter(
+            join_all(self.topology.nodes().keys().map(has_password)).await.into_iter().flatten(),
+        );
+        answers.is_empty() || answers.contains(&true)
     }
 
     /// How many of these encoded keys exist. Without any, all keys count.

@@ -27,7 +27,7 @@ use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::archive::ArchiveChange;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::scripts::AddLibraries;
-use rivermark_cluster::{Command, Setting, Topology};
+use rivermark_cluster::{Command, DEFAULT_USER, Setting, Topology};
 use rivermark_commands::command::{Joined, MergeResult};
 use rivermark_output::result::{self, json};
 use rivermark_output::{human, say, say_err};
@@ -444,7 +444,14 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
     for policy in saved.default_policies() {
         remote.propose(&Command::SetDefaultPolicy(policy.clone())).await?;
     }
+    let would_open = saved.users().is_default_open() == Some(true) && remote.requires_password().await;
     for (name, record) in saved.users().iter() {
+        if would_open && name == DEFAULT_USER {
+            say_err!(
+                "The user `default` was left as it is, because it has no password in the backup, and this cluster requires one."
+            );
+            continue;
+        }
         let replaces = remote.topology.users().get(name).map_or(0, |present| present.revision);
         remote
             .propose(&Command::SetUser(SetUser { name: name.clone(), replaces, user: record.user.clone() }))

@@ -87,6 +87,17 @@ async fn users(job: &Job<'_>, source: &Server) -> Result<Vec<Cmd>> {
             ),
         );
     }
+    let default = Name(b"default".to_vec());
+    if wanted.get(&default).is_some_and(|it| is_open(it))
+        && present.get(&default).is_some_and(|it| !is_open(it))
+    {
+        note_once(
+            job,
+            "The user default is not copied, because it has no password at the source, and the standby requires one.",
+        );
+        wanted.remove(&default);
+        present.remove(&default);
+    }
     let mut commands = Vec::new();
     for (name, rules) in wanted.iter().filter(|(name, rules)| present.get(name) != Some(rules)) {
         commands.push(cmd("ACL").arg("SETUSER").arg(&name.0).arg("reset").arg(rules).take());
@@ -96,6 +107,11 @@ async fn users(job: &Job<'_>, source: &Server) -> Result<Vec<Cmd>> {
         commands.push(cmd("ACL").arg("DELUSER").arg(&name.0).take());
     }
     Ok(commands)
+}
+
+/// Whether a user with these rules needs no password.
+fn is_open(rules: &[Vec<u8>]) -> bool {
+    [&b"on"[..], b"nopass"].into_iter().all(|flag| rules.iter().any(|rule| rule == flag))
 }
 
 /// Splits the list of users into the rules of each. Neither names nor patterns have spaces, and ACL SETUSER joins the words of a selector
