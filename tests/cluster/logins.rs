@@ -90,6 +90,34 @@ fn a_login_does_only_what_its_role_allows_until_it_is_revoked() {
     );
 }
 
+#[test]
+fn an_operator_does_not_separate_keys_that_are_used_together() {
+    let cluster = Cluster::start(1, 1);
+    let ann = set(&cluster, "ann", "operator");
+    cluster.connect(0).command(&["LMOVE", "a", "b", "LEFT", "LEFT"]).expect("an answer");
+    assert_refused(&run(&cluster, &ann, "cluster reshard 3"), "--force");
+}
+
+fn client_of(cluster: &Cluster, key: LoginKey) -> AdminClient {
+    let cluster_id =
+        cluster.status(0)["cluster_id"].as_str().and_then(|id| u128::from_str_radix(id, 16).ok());
+    let address = |node: u16| format!("127.0.0.1:{}", cluster.port(node) + 10_000);
+    let nodes = (0..3).map(|node| (NodeId::new(u64::from(node) + 1), address(node))).collect();
+    let dialer = LoginDialer { key: Arc::new(key), tls: None };
+    AdminClient::new(Arc::new(dialer), cluster_id.expect("an id"), &nodes)
+}
+
+#[tokio::test]
+async fn only_a_backup_gets_the_hashes_of_the_passwords() {
+    let cluster = Cluster::start(3, 1);
+    cluster.connect(0).command(&["ACL", "SETUSER", "billing", "on", ">guessable"]).expect("an answer");
+    for (role, users) in [("backup", 1), ("operator", 0)] {
+        let key = LoginKey::of(set(&cluster, role, role).as_bytes()).expect("a password");
+        let topology = client_of(&cluster, key).current_topology().await.expect("each role reads it");
+        assert_eq!(topology.users().iter().count(), users, "{role}");
+    }
+}
+
 /// The subcommands check the role first, so this calls the nodes directly.
 #[tokio::test]
 async fn the_nodes_enforce_the_role_and_close_the_connections_of_a_revoked_login() {
@@ -97,12 +125,7 @@ async fn the_nodes_enforce_the_role_and_close_the_connections_of_a_revoked_login
     let key = LoginKey::of(set(&cluster, "nightly", "backup").as_bytes()).expect("a password");
     let own =
         NamedLogin { name: "nightly".into(), role: LoginRole::Operator, public_key: key.public_key().into() };
-    let cluster_id =
-        cluster.status(0)["cluster_id"].as_str().and_then(|id| u128::from_str_radix(id, 16).ok());
-    let address = |node: u16| format!("127.0.0.1:{}", cluster.port(node) + 10_000);
-    let nodes = (0..3).map(|node| (NodeId::new(u64::from(node) + 1), address(node))).collect();
-    let dialer = LoginDialer { key: Arc::new(key), tls: None };
-    let client = AdminClient::new(Arc::new(dialer), cluster_id.expect("an id"), &nodes);
+    let client = client_of(&cluster, key);
 
     client.current_topology().await.expect("a backup reads it");
     for change in [Change::SetLogin(own), Change::RemoveNode(NodeId::new(3)), Change::BeginRestore(1)] {

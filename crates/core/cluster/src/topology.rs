@@ -428,6 +428,11 @@ impl Topology {
         &self.users
     }
 
+    /// For a caller that must not get the hashes of the passwords.
+    pub fn without_users(&self) -> Self {
+        Self { users: Arc::default(), ..self.clone() }
+    }
+
     /// A form that every release can decode. A router that failed to decode the topology would keep its old users
     /// forever, instead of learning from the version that it must stop.
     pub fn for_earlier_releases(&self) -> Self {

@@ -30,7 +30,10 @@ pub async fn find_colocation(admin: &AdminClient, topology: &Topology) -> (Optio
     let ask = |node| async move {
         let request = StatusRequest { wants_workloads: true, ..StatusRequest::default() };
         let mut client = PeerClient::new(admin.channel(node)?);
-        Some(tokio::time::timeout(RESPONSE_TIMEOUT, client.status(request)).await.ok()?.ok()?.into_inner())
+        let status =
+            tokio::time::timeout(RESPONSE_TIMEOUT, client.status(request)).await.ok()?.ok()?.into_inner();
+        // A node of 0.7.0 does not tell a login its workload.
+        Some(status).filter(|status| status.workload.is_some())
     };
     let responses = join_all(topology.nodes().keys().copied().map(ask)).await;
     let silent = topology.nodes().keys().zip(&responses).filter(|(_, response)| response.is_none());

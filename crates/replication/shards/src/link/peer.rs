@@ -116,7 +116,10 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::NodeStatus>, Status> {
         // A router registers itself with its request, which a guest must not be able to do.
         let is_guest = rivermark_raft::Caller::of(&request).guest.is_some();
-        let request = if is_guest { wire::StatusRequest::default() } else { request.into_inner() };
+        let mut request = request.into_inner();
+        if is_guest {
+            request = wire::StatusRequest { wants_workloads: request.wants_workloads, ..Default::default() };
+        }
         Ok(Response::new((self.options.status)(request)))
     }
 }

@@ -23,8 +23,10 @@ pub(crate) async fn updates(
     discovery: &Discovery,
     request: wire::WatchTopologyRequest,
     source: Option<SocketAddr>,
+    hides_users: bool,
 ) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
     let form = match request {
+        _ if hides_users => Form::WithoutUsers,
         wire::WatchTopologyRequest { wants_changes: true, .. } => Form::Changes,
         wire::WatchTopologyRequest { from_node: 1.., process: 0, .. } => Form::ForEarlierReleases,
         _ => Form::Whole,
@@ -63,6 +65,7 @@ pub(crate) async fn updates(
 enum Form {
     Changes,
     Whole,
+    WithoutUsers,
     ForEarlierReleases,
 }
 
@@ -98,6 +101,7 @@ impl Watched {
             }
             _ if topology.cluster_id().is_none() => {}
             Form::Whole => update.topology = topology.encode(),
+            Form::WithoutUsers => update.topology = topology.without_users().encode(),
             Form::ForEarlierReleases => update.topology = topology.for_earlier_releases().encode(),
         }
         Some(update)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use openraft::raft::TransferLeaderRequest;
+use rivermark_cluster::logins::LoginRole;
 use rivermark_cluster::{Command, Outcome, Rejection, Topology};
 use rivermark_store::SnapshotStore;
 use rivermark_tasks::spawn;
@@ -326,7 +327,9 @@ impl RaftCalls for Service {
         let source = request.remote_addr();
         // A node says who it is in its request, which a guest must not be able to claim.
         let request = if guest.is_some() { Default::default() } else { request.into_inner() };
-        let updates = updates(&self.discovery, request, source).await;
+        // An operator may read no keys, which a guessed password would allow.
+        let is_operator = matches!(&guest, Some(Guest::Login(login)) if login.role == LoginRole::Operator);
+        let updates = updates(&self.discovery, request, source, is_operator).await;
         if matches!(guest, Some(Guest::Unchecked)) {
             let versions =
                 updates.map(|update| wire::TopologyUpdate { topology: Default::default(), ..update });
