@@ -452,6 +452,10 @@ impl Topology {
         let mut wanted = self.clone();
         let mut record = self.configured_goal;
         let mut adoption = Adoption::default();
+        // A number that returns after it was removed is a change. An empty file removes nothing, because it may be half written.
+        if configured.shards.is_none() && configured != ConfiguredGoal::default() {
+            record.shards = None;
+        }
         let nodes = configured.nodes.filter(|it| Some(*it) != record.nodes).map(GoalChange::Scale);
         let shards = configured.shards.filter(|it| Some(*it) != record.shards).map(GoalChange::Reshard);
         let replication = configured.replication.filter(|it| Some(*it) != record.replication);

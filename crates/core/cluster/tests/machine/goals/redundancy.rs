@@ -235,6 +235,26 @@ fn a_configured_goal_is_adopted_once_and_removes_no_node() {
 }
 
 #[test]
+fn a_number_of_shards_that_returns_to_the_configuration_is_adopted_again() {
+    let mut model = Model::current(3, 3, 0);
+    let adopt = |model: &mut Model, nodes, shards| {
+        let adoption =
+            model.machine.topology().adopt(ConfiguredGoal { nodes, shards, replication: None }, false, None);
+        if let Some(record) = adoption.record {
+            model.apply(&Command::RecordConfiguredGoal(record));
+        }
+        Vec::from_iter(adoption.changes.iter().map(|request| request.change))
+    };
+    assert_eq!(adopt(&mut model, Some(3), Some(3)), []);
+    model.reach(GoalChange::Reshard(1));
+    // A file is empty for a moment while it is rewritten.
+    assert_eq!(adopt(&mut model, None, None), []);
+    assert_eq!(adopt(&mut model, Some(3), Some(3)), []);
+    assert_eq!(adopt(&mut model, Some(3), None), []);
+    assert_eq!(adopt(&mut model, Some(3), Some(3)), [GoalChange::Reshard(3)]);
+}
+
+#[test]
 fn the_machine_refuses_a_risky_goal_unless_it_is_forced_or_logged_by_an_earlier_release() {
     for (change, reason) in [
         (GoalChange::Replicate(2), "a replication of 2"),
