@@ -187,6 +187,7 @@ impl Machine {
             bind: unspecified,
             port: RESP_PORT,
             rpc_address: SocketAddr::new(unspecified, rpc_port),
+            rpc_trusted_network: true,
             http_address: SocketAddr::new(unspecified, HTTP_PORT),
             initial_nodes: initial_nodes.collect(),
             advertise_rpc_address: host(self.id, rpc_port),

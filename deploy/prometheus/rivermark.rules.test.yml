@@ -579,6 +579,7 @@ tests:
       - { series: 'rivermark_limit_usage_ratio{instance="a", db="0", limit="memory"}', values: 0.79 0.8x4 }
       - { series: 'rivermark_limit_usage_ratio{instance="b", db="0", limit="memory"}', values: 0.79 0.8x4 }
       - { series: 'rivermark_limit_usage_ratio{instance="a", user="mail", limit="connections"}', values: 0.5x5 }
+      - { series: 'rivermark_limit_usage_ratio{instance="a", limit="subscriptions"}', values: 0.79 0.8x4 }
     alert_rule_test:
       - { alertname: RivermarkLimitNear, eval_time: 1m, exp_alerts: [] }
       - alertname: RivermarkLimitNear
@@ -587,6 +588,10 @@ tests:
           - exp_labels: { severity: warning, db: "0", limit: memory }
             exp_annotations:
               summary: "Database 0 is near its memory limit"
+              description: "At the limit, its clients are refused or slowed. See `rivermark usage`, and tell its team or raise the limit with `rivermark limits set`."
+          - exp_labels: { severity: warning, limit: subscriptions }
+            exp_annotations:
+              summary: "A user is near its subscriptions limit"
               description: "At the limit, its clients are refused or slowed. See `rivermark usage`, and tell its team or raise the limit with `rivermark limits set`."
 
   - interval: 1m

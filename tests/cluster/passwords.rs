@@ -5,8 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use rivermark_tests::cluster::{expect_success, http_get};
-use rivermark_tests::keys::run;
+use rivermark_tests::keys::{is_error, run};
 use rivermark_tests::{Cluster, Reply};
+
+use crate::backup::operator::{Operator, send};
 
 fn wait_for_hint(cluster: &Cluster, kind: &str) {
     cluster.wait_until(kind, |cluster| cluster.status(0)["hints"].to_string().contains(kind));
@@ -103,16 +105,32 @@ fn a_password_is_changed_through_its_files_without_a_restart() {
     accepts(&["old", "new"]);
     assert!(run(&mut cluster.connect(1), "DBSIZE").is_error());
 
+    fs::write(&first, "new \r\n").expect("written");
+    wait_for_hint(&cluster, "a password file on nodes 1, 2, 3 looks like a mistake");
+    assert!(cluster.log(0).contains("begins or ends with white space"));
+
     fs::write(&first, "new").expect("written");
     accepts(&["new"]);
     assert!(!run(&mut logged_in, "DBSIZE").is_error());
     cluster.wait_until("the hints are gone", |it| {
         let hints = it.status(0)["hints"].to_string();
-        !hints.contains("second-password") && !hints.contains("password-file-unusable")
+        !hints.contains("second-password") && !hints.contains("password-file-")
     });
 
     let mut streams = Command::new(rivermark_tests::cluster::binary());
     streams.args(["streams", "--address", &format!("127.0.0.1:{}", cluster.http_port(0))]);
     assert!(!streams.output().expect("it runs").status.success());
     expect_success(&streams.env("RIVERMARK_PASSWORD_FILE", &first).output().expect("it runs"));
+}
+
+#[test]
+fn a_restore_does_not_take_the_password_away() {
+    let operator = Operator::new();
+    let source = Cluster::start(1, 1);
+    send(&source, "ACL SETUSER default -debug \n ACL SETUSER ann on >hers +@all ~* \n SET k v");
+    operator.succeeds(&source, "backup file", "");
+    let target = Cluster::start_with(1, 1, "requirepass = 'hunter2'");
+    operator.succeeds(&target, "restore file", "`default` was left as it is");
+    assert_eq!(send(&target, "AUTH ann hers \n GET k").text().as_deref(), Some("v"));
+    assert!(is_error(&run(&mut target.connect(0), "GET k"), "NOAUTH"));
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 
-const SECRET: &str = "known-to-these-three-nodes";
+pub const SECRET: &str = "known-to-these-three-nodes";
 
 /// Restarts one node after another with these settings, while a client of another node keeps writing.
-fn rolling_restart(cluster: &mut Cluster, settings: &[(&str, Option<toml::Value>)]) {
+pub fn rolling_restart(cluster: &mut Cluster, settings: &[(&str, Option<toml::Value>)]) {
     for node in 0..3 {
         cluster.configure(node, |config| {
             for (key, value) in settings {

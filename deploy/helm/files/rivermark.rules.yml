@@ -342,7 +342,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ with $labels.db }}Database {{ . }}{{ else }}User {{ $labels.user }}{{ end }} is near its {{ $labels.limit }} limit{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          summary: "{{ with $labels.db }}Database {{ . }}{{ else }}{{ with $labels.user }}User {{ . }}{{ else }}A user{{ end }}{{ end }} is near its {{ $labels.limit }} limit{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "At the limit, its clients are refused or slowed. See `rivermark usage`, and tell its team or raise the limit with `rivermark limits set`."
 
       - alert: RivermarkDiskSlow

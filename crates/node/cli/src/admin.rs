@@ -12,15 +12,17 @@ use rivermark_control::health::doctor::DoctorReport;
 use rivermark_control::health::status::LocalNodeInfo;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
 use rivermark_inspect::status::{ClusterStatus, Finding, Health, Kind};
-use rivermark_output::say;
+use rivermark_output::{say, say_err};
 use serde::de::DeserializeOwned;
 
 use crate::args::{DoctorArguments, HealthArguments, StatusArguments};
 use crate::client::{Client, Endpoint};
+use crate::operate::rpc;
 use crate::table::{ReportFormat, Table};
 
 /// The timeout for every request except `doctor`.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const PASSWORD_VARIABLES: [&str; 2] = ["RIVERMARK_PASSWORD", "RIVERMARK_PASSWORD_FILE"];
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Replicas of many gigabytes take a while to read all their data.
@@ -31,7 +33,7 @@ const DOCTOR_TIMEOUT: Duration = Duration::from_secs(300);
 /// # Errors
 /// The node cannot be reached, or its response is invalid.
 pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
-    let client = Client::open(&arguments.connection, endpoint).await?;
+    let client = open_for_names(&arguments.connection).await?;
     let (status, text): (ClusterStatus, _) = ask(&client, "/v1/status", RESPONSE_TIMEOUT).await?;
     match arguments.format {
         ReportFormat::Json => say!("{text}"),
@@ -47,7 +49,7 @@ pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
 pub async fn doctor(
     DoctorArguments { expect_archive, status: arguments }: &DoctorArguments,
 ) -> anyhow::Result<bool> {
-    let client = Client::open(&arguments.connection, endpoint).await?;
+    let client = open_for_names(&arguments.connection).await?;
     let missing_archive = if *expect_archive { await_archive(&client).await? } else { None };
     let (mut report, mut text): (DoctorReport, _) = ask(&client, "/v1/doctor", DOCTOR_TIMEOUT).await?;
     if let Some(finding) = missing_archive {
@@ -60,6 +62,26 @@ pub async fn doctor(
         ReportFormat::Table => say!("{}", report::doctor(&report)),
     }
     Ok(report.is_sound)
+}
+
+/// Logs in with the password in the environment, but only if the node hides names without it. That password may be meant for another
+/// cluster, and must not keep the status from being shown.
+async fn open_for_names(connection: &ConnectionArguments) -> anyhow::Result<Client> {
+    let client = Client::open(connection, endpoint).await?;
+    let has_variable =
+        PASSWORD_VARIABLES.iter().any(|name| std::env::var_os(name).is_some_and(|it| !it.is_empty()));
+    if client.has_login() || !has_variable || !rpc::status(&client).await.is_ok_and(|it| it.hides_names) {
+        return Ok(client);
+    }
+    let log_in = async {
+        let logged_in = Client::log_in(connection, endpoint).await?;
+        rpc::status(&logged_in).await?;
+        anyhow::Ok(logged_in)
+    };
+    Ok(log_in.await.unwrap_or_else(|error| {
+        say_err!("rivermark: cannot log in, so names stay hidden: {error:#}");
+        client
+    }))
 }
 
 /// The cluster itself knows nothing of an archiver that has never reached it, and tolerates a minute without points.

@@ -176,6 +176,10 @@ impl Client {
         Ok(self)
     }
 
+    pub(crate) fn has_login(&self) -> bool {
+        self.authorization.is_some()
+    }
+
     pub fn address(&self) -> &HttpAddress {
         &self.addresses[self.current.load(Relaxed)]
     }

@@ -9,6 +9,7 @@ use rivermark_output::{say, say_err};
 use rivermark_server::process::disk::{self, WaitOutcome};
 use rivermark_server::process::open_files;
 use rivermark_types::limits::DISK_FREE_BYTES_MIN;
+use rivermark_types::versions::PREVIOUS_RELEASE;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use crate::args::ServerArguments;
@@ -23,7 +24,19 @@ pub fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
         exit_with_parent(parent)?;
     }
     let config = Config::load(arguments.config.as_deref(), &arguments.settings.0)?;
+    config.check_rpc_port()?;
     if arguments.check {
+        if config.admits_by_user() {
+            say_err!(
+                "note: there is no cluster secret, so the RPC port admits only named logins, the node's own user and root. If \
+                 nodes or tools run as other users, add a secret under {PREVIOUS_RELEASE} before you upgrade"
+            );
+        }
+        if config.is_open_to_all() {
+            say_err!(
+                "warning: the RPC port admits everybody, because of rpc-trusted-network or cluster-secret-optional"
+            );
+        }
         for variable in Config::unknown_variables() {
             say_err!("warning: {variable} matches no setting");
         }

@@ -81,9 +81,25 @@ impl Config {
         self.requirepass.get().reveal().is_none().then(|| ignored_among(&variable)).flatten()
     }
 
-    /// Passwords are taken verbatim, but a secret that was made with `echo` ends with a line break by mistake.
-    pub fn has_padded_password(&self) -> bool {
-        self.requirepass.get().reveal().is_some_and(|password| password.trim() != password)
+    /// What looks like a mistake in the passwords, with the fix. It reads their files, and shows no password.
+    pub fn password_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let given = self.requirepass.get();
+        if self.requirepass_file.as_os_str().is_empty() && given.reveal().is_some_and(is_padded) {
+            warnings.push(
+                "requirepass begins or ends with white space or a line break, which clients must send too"
+                    .to_owned(),
+            );
+        }
+        for (setting, file) in [
+            ("requirepass-file", &self.requirepass_file),
+            ("requirepass-second-file", &self.requirepass_second_file),
+        ] {
+            if let Some(mistake) = text_file::read(file).ok().and_then(|text| mistake_in(&text)) {
+                warnings.push(format!("the first line of {setting} {} {mistake}", file.display()));
+            }
+        }
+        warnings
     }
 
     pub(super) fn check_password(&self) -> Result<(), Conflict> {
@@ -99,6 +115,27 @@ impl Config {
             ));
         }
         Ok(())
+    }
+}
+
+/// Passwords are taken verbatim, but `echo` adds a line break, and in cmd.exe a space.
+fn is_padded(password: &str) -> bool {
+    password.trim() != password
+}
+
+/// Completes a sentence about the first line of a password file.
+fn mistake_in(text: &str) -> Option<&'static str> {
+    let mut lines = text.lines();
+    let first = lines.next()?;
+    let has_more = lines.any(|line| !line.trim().is_empty());
+    if first.trim().is_empty() {
+        has_more.then_some("is blank, and the later lines are ignored: write the password into the first")
+    } else if is_padded(first) {
+        Some("begins or ends with white space, which clients must send too")
+    } else if first.starts_with('#') && has_more {
+        Some("looks like a comment, but is the password: remove it if a later line was meant")
+    } else {
+        None
     }
 }
 
@@ -158,6 +195,35 @@ mod tests {
             let config = Config { requirepass_file: file.path().to_owned(), ..Config::default() };
             assert_eq!(config.read_password_files().is_ok(), expected.is_some(), "{text:?}");
             assert_eq!(config.requirepass.get().reveal(), expected);
+        }
+    }
+
+    #[test]
+    fn both_password_files_get_the_same_warnings() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let path = || file.path().to_owned();
+        let configs = [
+            Config { requirepass_file: path(), ..Config::default() },
+            Config { requirepass_second_file: path(), ..Config::default() },
+        ];
+        for (text, expected) in [
+            ("hunter2 \r\n", Some("white space")),
+            ("\u{feff}\thunter2", Some("white space")),
+            ("# of the shop\nhunter2\n", Some("comment")),
+            ("\nhunter2\n", Some("is blank")),
+            ("#hunter2\r\n\r\n", None),
+            ("hunter 2\nnotes\n", None),
+            (" \n", None),
+        ] {
+            std::fs::write(&file, text).expect("written");
+            for warnings in configs.iter().map(Config::password_warnings) {
+                assert_eq!(warnings.len(), usize::from(expected.is_some()), "{text:?}");
+                let warning = warnings.concat();
+                assert!(
+                    warning.contains(expected.unwrap_or_default()) && !warning.contains("hunter"),
+                    "{warning}"
+                );
+            }
         }
     }
 

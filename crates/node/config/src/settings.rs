@@ -38,7 +38,8 @@ settings! {
     /// Ids start at 1. A node keeps its id when it moves or loses its disk.
     "node-id" node_id: u64 = 1, min(1), flag("N");
     /// For a router: its IP address, from which it derives its id instead of `node-id`; empty: none.
-    /// It is for routers that share one configuration. Their ids differ if their addresses do in the last 19 bits.
+    /// It is for routers that share one configuration. Two ids differ if the addresses differ only in their last 19 bits. Other
+    /// IPv6 addresses share an id with a chance of 1 in 524,288.
     "node-id-from-ip" node_id_from_ip: String = String::new(), flag("IP");
     /// Whether this node holds data or only serves clients.
     /// A "replica" holds shards and serves clients. A "router" only serves clients.
@@ -90,6 +91,10 @@ settings! {
     /// Whether nodes without the secret are accepted too.
     /// This is for introducing the secret into a running cluster, node by node.
     "cluster-secret-optional" cluster_secret_optional: bool = false;
+    /// Whether everybody who can reach the RPC port may act as a node, without a secret or `tls-cluster`.
+    /// Otherwise such a node listens only on loopback, and admits only named logins, its own user and root. Set it only if
+    /// something else guards the port, because its callers can read and write all data without a password.
+    "rpc-trusted-network" rpc_trusted_network: bool = false, flag("BOOL");
     /// The address that other nodes connect to.
     "rpc-address" rpc_address: SocketAddr = SocketAddr::new(LOOPBACK, 16379), flag("IP:PORT");
     /// The address for the console, health checks, metrics and status.
@@ -193,6 +198,7 @@ settings! {
     /// How many bytes of its replies a client may leave unread before it is disconnected.
     /// Each class of clients has three numbers, as in Redis: a client is disconnected at once if it exceeds the first, or if
     /// it exceeds the second for as many seconds as the third says. 0: no limit. Subscribers have the class "pubsub", all others "normal".
+    /// In "normal", those seconds begin again whenever the client reads.
     "client-output-buffer-limit" client_output_buffer_limit: Live<OutputLimits> = Live::new(OutputLimits::default());
     /// How many bytes of streams and values this node may hold. Above that, commands that need more are refused; 0: no limit.
     /// It counts entries on the disk too. To limit only the memory for entries, set `history-memory`.
@@ -260,6 +266,12 @@ settings! {
     /// The streams and list queues that get their own metrics, as a list of patterns; empty: none.
     /// `/metrics` needs no login, so anybody who reaches it can read the names of these keys, and of their groups.
     "metrics-streams" metrics_streams: List = List::default(), flag("PATTERNS");
+    /// Like `metrics-streams`, but only for a scrape that may see all keys in the console; empty: none.
+    /// Once there is a password, Prometheus needs a user and a password (`basic_auth`) for these metrics.
+    "metrics-streams-private" metrics_streams_private: List = List::default(), flag("PATTERNS");
+    /// The users that `/metrics` names without a login, as a list of patterns; empty: none.
+    /// The other users are added up under an empty name, unless the scrape may see their names in the console.
+    "metrics-users" metrics_users: List = List::default(), flag("PATTERNS");
     /// The maximum number of streams, groups and lists with their own metrics on this node. Lists come last.
     "metrics-rows-max" metrics_rows_max: usize = 2_000, min(1);
 

@@ -1,5 +1,6 @@
 //! The RPC port: Raft's calls from other nodes, and the links to the shards that this node leads.
 
+mod local_user;
 mod logins;
 
 use std::io;
@@ -18,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::server::Router;
 
+use self::local_user::UserCheck;
 use self::logins::LoginServer;
 use crate::process::socket::AnyListener;
 use crate::security::secret::ClusterSecret;
@@ -54,7 +56,9 @@ pub struct PeerPort {
     pub certificates: Option<Arc<Certificates>>,
     /// With a secret, only nodes that know it are accepted.
     pub secret: Option<Arc<ClusterSecret>>,
-    /// It has the named logins, which need neither.
+    /// Whether only this process's user and root are accepted, for lack of both.
+    pub admits_by_user: bool,
+    /// It has the named logins, which need none of these.
     pub topology: watch::Receiver<Arc<Topology>>,
     /// See [`rivermark_raft::Dialer::detects_stalls`].
     pub detects_stalls: bool,
@@ -78,13 +82,14 @@ async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationToken
     let router = router(port.grpc, port.detects_stalls);
     // The server outlives the stream of connections, which ends at `closing`.
     let mux = mux::Server::new(port.mux, Silence::Closes);
-    let PeerPort { certificates, secret, telemetry, .. } = port;
+    let PeerPort { certificates, secret, telemetry, admits_by_user, .. } = port;
+    let users = admits_by_user.then(Arc::default);
     let mut incoming = match certificates.filter(|certificates| certificates.for_nodes().is_some()) {
         Some(certificates) => {
             tls_incoming(telemetry, listener, certificates, logins, closing.clone()).boxed()
         }
-        None if secret.is_some() => incoming(listener, logins, AUTHENTICATIONS_MAX).boxed(),
-        None => incoming(listener, logins, usize::MAX).boxed(),
+        None if secret.is_some() => incoming(listener, logins, users, AUTHENTICATIONS_MAX).boxed(),
+        None => incoming(listener, logins, users, usize::MAX).boxed(),
     };
     if let Some(secret) = secret {
         incoming = authenticated(incoming, secret).boxed();
@@ -122,10 +127,11 @@ fn router(routes: Routes, detects_stalls: bool) -> Router {
         .add_routes(routes)
 }
 
-/// The connections that are not those of logins. Up to `undecided_max` may be waiting for their first bytes.
+/// The connections that are not those of logins, and that pass `users`. Up to `undecided_max` may be waiting for their first bytes.
 fn incoming(
     listener: AnyListener,
     logins: Arc<LoginServer>,
+    users: Option<Arc<UserCheck>>,
     undecided_max: usize,
 ) -> impl Stream<Item = Accepted> {
     let accepted = stream::unfold(listener, async |listener| {
@@ -138,7 +144,12 @@ fn incoming(
     });
     let others = accepted.map(move |(stream, peer)| {
         let logins = Arc::clone(&logins);
-        async move { Some((logins.intercept(Box::new(stream), peer).await?, Some(peer))) }
+        let users = users.clone();
+        async move {
+            let local = stream.local_address();
+            let connection = logins.intercept(Box::new(stream), peer).await?;
+            users.is_none_or(|users| users.admits(local, peer)).then_some((connection, Some(peer)))
+        }
     });
     others.buffer_unordered(undecided_max).filter_map(std::future::ready)
 }

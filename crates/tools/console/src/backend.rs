@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use futures_util::future::BoxFuture;
 use rivermark_inspect::clients::ClientRef;
 use rivermark_inspect::question::{AnyQuestion, Question};
-use rivermark_inspect::status::ClusterStatus;
+use rivermark_inspect::status::{ClusterStatus, Message, Name};
 use rivermark_inspect::{CommandReply, Failure, Text};
 
 pub trait Backend: Send + Sync {
@@ -30,7 +30,8 @@ pub trait Backend: Send + Sync {
     /// Checks a password as AUTH does.
     fn log_in(&self, name: &[u8], password: &[u8], address: SocketAddr) -> Result<Box<dyn User>, Failure>;
 
-    fn cluster(&self) -> BoxFuture<'_, Cluster>;
+    /// Without the names that the reader may not see. `None` is a visitor without a login.
+    fn cluster<'a>(&'a self, reader: Option<&'a dyn User>) -> BoxFuture<'a, Cluster>;
 }
 
 pub trait User: Send + Sync {
@@ -45,6 +46,9 @@ pub trait User: Send + Sync {
 
     /// `command` is named as in ACL SETUSER. Commands without keys ignore `db` and `stream`.
     fn may(&self, command: &str, db: u8, stream: &[u8]) -> bool;
+
+    /// Whether any page would show this name to the user.
+    fn may_see(&self, name: &Name) -> bool;
 
     /// Puts the answer into its place, unless it fails. Views call `ask`.
     fn answer<'a>(&'a self, question: AnyQuestion<'a>) -> BoxFuture<'a, Result<(), Failure>>;
@@ -128,7 +132,7 @@ pub struct Cluster {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub at: u64,
-    pub what: String,
+    pub what: Message,
 }
 
 /// A library of Lua functions.

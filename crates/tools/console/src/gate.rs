@@ -60,6 +60,20 @@ impl Gate {
         self.log_in(origin, &decoded[..colon], &decoded[colon + 1..])
     }
 
+    /// The user as whom a request sees names on the routes that need no login. Wrong credentials are no error there.
+    ///
+    /// If `default` needs no password and the client port takes connections from anywhere, the names are no secret to anybody.
+    pub fn reader(&self, origin: Origin, headers: &HeaderMap, is_protected: bool) -> Option<Box<dyn User>> {
+        match self.authenticate_api(origin, headers) {
+            Ok(user) => Some(user),
+            Err(_) if is_protected || self.policy.needs_tls => None,
+            Err(_) => {
+                let default = self.backend.user(DEFAULT_USER, origin.remote.address).ok()?;
+                default.filter(|user| !user.needs_password())
+            }
+        }
+    }
+
     /// A change needs HTTP Basic even for a user without a password, so that no cookie and no web page can make one.
     pub fn authenticate_api_change(
         &self,

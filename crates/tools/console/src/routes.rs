@@ -4,7 +4,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, SET_COOKIE};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use futures_util::future::BoxFuture;
 use rivermark_inspect::{Failure, Parameters, link};
@@ -64,6 +64,12 @@ impl Console {
             }
             response
         })
+    }
+
+    /// The user as whom a request sees names on the routes that need no login. `is_protected` is the setting `protected-mode`.
+    pub fn reader(&self, remote: Remote, headers: &HeaderMap, is_protected: bool) -> Option<Box<dyn User>> {
+        let origin = Origin::of(remote, headers, |host| self.0.backend.advertises(host));
+        self.0.reader(origin, headers, is_protected)
     }
 
     async fn route(&self, remote: Remote, head: &Parts, body: Body) -> Response {

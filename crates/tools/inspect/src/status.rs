@@ -5,19 +5,25 @@
 
 mod health;
 mod kinds;
+mod names;
 mod recovery;
 mod resharding;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use rivermark_output::human;
 pub use rivermark_wire::peer::{NodeStatus, RefusalCount};
 use serde::{Deserialize, Serialize};
 
 pub use self::health::{Finding, Health};
 pub use self::kinds::{Kind, KindDescription, Severity};
+pub use self::names::{HIDDEN, Mentions, Message, Name, Redactor};
 pub use self::recovery::RecoveryStatus;
 pub use self::resharding::{MigrationStatus, ShardState, active_shards, name_slots};
+
+/// The failure of a replica that lacks some entries, and serves everything else. Its text names their streams.
+pub const HISTORY_DAMAGED: &str = "history-damaged";
 
 /// The output of `GET /v1/status` and `rivermark cluster status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -75,6 +81,9 @@ pub struct ClusterStatus {
     /// Absent unless the cluster has an archive, and a replica of shard 0 has answered.
     #[serde(default)]
     pub archive: Option<ArchiveStatus>,
+    /// Whether names of keys, channels or users were removed, because the reader may not see them.
+    #[serde(default)]
+    pub hides_names: bool,
 }
 
 /// What operators have asked for, or the cluster repairs by itself, and how much of it is left.
@@ -299,7 +308,15 @@ pub struct WaitingDeadLetters {
     pub database: u32,
     /// Escaped for printing.
     pub key: String,
+    #[serde(skip)]
+    pub raw_key: Bytes,
     pub count: u64,
+}
+
+impl WaitingDeadLetters {
+    pub fn name(&self) -> Name {
+        Name::Key { database: self.database, name: self.raw_key.clone() }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,13 @@
 //! The text of `cluster status` and `doctor`.
 
 use rivermark_control::health::doctor::DoctorReport;
-use rivermark_inspect::status::{ClusterStatus, Finding, NodeStatus, ShardStatus, describe_left};
+use rivermark_inspect::status::{ClusterStatus, Finding, HIDDEN, NodeStatus, ShardStatus, describe_left};
 use rivermark_output::human::{bytes, count, duration, utc};
 
 use crate::table::{Table, or_unknown};
+
+const HIDDEN_NAMES: &str = "Some names of keys, channels or users are hidden. To see them, log in as a user who may: give --user, \
+    and the password in RIVERMARK_PASSWORD or with --password-file. A wrong password counts as none.";
 
 /// The verdict and the advice come first, and the details of replication last.
 pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> String {
@@ -13,7 +16,7 @@ pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> St
     let age = age(status.for_ms);
     let mut verdict =
         vec![format!("The cluster is {health}{age}. Nodes up: {up} of {}.", status.nodes.len())];
-    verdict.extend(status.findings.iter().chain(&status.hints).map(finding));
+    verdict.extend(findings(status.findings.iter().chain(&status.hints), status.hides_names));
     if let Some(goal) = &status.goal {
         verdict.push(format!("Goal: {}; {}.", goal.description, describe_left(goal)));
         verdict.extend(goal.blockers.iter().map(|blocker| format!("- {blocker}")));
@@ -49,7 +52,7 @@ pub(super) fn doctor(report: &DoctorReport) -> String {
     });
     let mut lines = vec![Table::new(["SHARD", "COMPARED AT", "NODE", "DIGEST"], 4, rows).to_string()];
     lines.push(String::new());
-    lines.extend(report.findings.iter().chain(&report.hints).map(finding));
+    lines.extend(findings(report.findings.iter().chain(&report.hints), report.hides_names));
     let credentials = report.credential_hints();
     if report.is_sound && !credentials.is_empty() {
         lines.push(format!(
@@ -63,6 +66,15 @@ pub(super) fn doctor(report: &DoctorReport) -> String {
     }
     lines.push(if report.is_sound { "sound" } else { "not sound" }.to_owned());
     lines.join("\n")
+}
+
+/// The text of a status has names only in these lines.
+fn findings<'a>(all: impl Iterator<Item = &'a Finding>, hides_names: bool) -> Vec<String> {
+    let mut lines: Vec<String> = all.map(finding).collect();
+    if hides_names && lines.iter().any(|line| line.contains(HIDDEN)) {
+        lines.push(HIDDEN_NAMES.to_owned());
+    }
+    lines
 }
 
 fn finding(finding: &Finding) -> String {

@@ -63,7 +63,14 @@ pub async fn operator(
             if let (Some(file), None) = (&connection.password_file, &connection.user) {
                 say_err!("{} has no password of a login, so the cluster secret is used", file.display());
             }
-            dialer(credentials(client, connection).await?)?
+            let Some(config) = credentials(client, connection).await?.filter(Config::authenticates_nodes)
+            else {
+                let operator = AdminClient::new(Arc::new(TcpDialer), cluster_id, &nodes);
+                // If the nodes do not admit this user, later calls would only report that they do not respond.
+                operator.topology().await?;
+                return Ok(operator);
+            };
+            dialer(&config)?
         }
     };
     Ok(AdminClient::new(dialer, cluster_id, &nodes))
@@ -123,11 +130,10 @@ async fn warn_of_unreachable(status: &ClusterStatus) {
     }
 }
 
-fn dialer(credentials: Option<Config>) -> anyhow::Result<Arc<dyn Dialer>> {
-    let Some(config) = credentials else { return Ok(Arc::new(TcpDialer)) };
-    let loaded = Certificates::load(&config)?;
+fn dialer(config: &Config) -> anyhow::Result<Arc<dyn Dialer>> {
+    let loaded = Certificates::load(config)?;
     let certificates = if config.tls_cluster { loaded } else { None };
-    Ok(platform::dialer(certificates.as_ref(), ClusterSecret::of(&config)?.as_ref()))
+    Ok(platform::dialer(certificates.as_ref(), ClusterSecret::of(config)?.as_ref()))
 }
 
 /// Finds the secret or the certificates that nodes authenticate with: in the given configuration, in that of a node on
@@ -137,7 +143,7 @@ async fn credentials(client: &Client, connection: &ConnectionArguments) -> anyho
     if let Some(file) = connection.config_file().map_err(anyhow::Error::msg)? {
         let config = Config::load(Some(&file), &[])?;
         // The image sets RIVERMARK_CONFIG, but the nodes of `rivermark dev` in it have files of their own.
-        if connection.config.is_some() || config.has_secret() || config.tls_cluster {
+        if connection.config.is_some() || config.authenticates_nodes() {
             return Ok(Some(config));
         }
     }

@@ -1,4 +1,4 @@
-//! The advice of `doctor` on throughput. The cluster never reshards by itself, because more shards on the same CPUs are slower.
+//! Advice on the number of shards, and that of `doctor` on throughput. The cluster never reshards by itself, because more shards on the same CPUs are slower.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) fn hints(status: &ClusterStatus, workloads: &[&Workload]) -> Vec<Find
         return Vec::new();
     }
     let hot = status.nodes.iter().filter_map(|node| hot_slot(node, &status.shards, workloads));
-    let layout = few_shards(status, workloads).or_else(|| many_shards(status, workloads));
+    let layout = idle_node(status, workloads).or_else(|| many_shards(status, workloads));
     let mut hints: Vec<Finding> = layout.into_iter().chain(hot).collect();
     if hints.is_empty() {
         hints.extend(saturated_shards(workloads));
@@ -43,36 +43,45 @@ fn saturated_shards<'a>(workloads: &'a [&Workload]) -> impl Iterator<Item = Find
     })
 }
 
-/// More shards help only if they put an unused disk or CPU to work.
-fn few_shards(status: &ClusterStatus, workloads: &[&Workload]) -> Option<Finding> {
-    let nodes: Vec<_> = status.nodes.iter().filter(|node| !node.is_draining).collect();
-    let shards = status.slot_owners();
-    // A command that needs several slots on one shard would fail after a split.
-    if shards >= nodes.len() || workloads.iter().any(|of| of.colocation.is_some()) {
+/// The hint about a node that stores nothing for lack of shards. It needs no workloads, so the status has it too.
+pub(super) fn empty_node(status: &ClusterStatus) -> Option<Finding> {
+    if status.goal.is_some() {
         return None;
     }
-    let stores_nothing = |node: &&&NodeStatus| !stream_shards(status).any(|shard| has_replica(shard, node));
-    let reason = if let Some(empty) = nodes.iter().find(stores_nothing) {
-        format!("node {} stores no streams", empty.id)
-    } else {
-        let busy = nodes.iter().find(|node| {
-            is_cpu_bound(node, workloads)
-                && led_writes(node, workloads) >= WRITES_PER_SECOND_MIN
-                && hot_slot(node, &status.shards, workloads).is_none()
-        })?;
-        let idle = nodes.iter().find(|node| {
-            node.reachable
-                && !is_cpu_bound(node, workloads)
-                && !stream_shards(status).any(|shard| node.leads.contains(&shard.id))
-        })?;
-        format!("node {} is CPU-bound while node {} leads no streams", busy.id, idle.id)
-    };
-    let count = nodes.len();
+    let stores_nothing = |node: &&NodeStatus| !stream_shards(status).any(|shard| has_replica(shard, node));
+    let empty = status.nodes.iter().filter(|node| !node.is_draining && !node.is_dead).find(stores_nothing)?;
+    few_shards(status, &format!("node {} stores no streams", empty.id))
+}
+
+/// The hint about a CPU that more shards would put to work.
+fn idle_node(status: &ClusterStatus, workloads: &[&Workload]) -> Option<Finding> {
+    // A command that needs several slots on one shard would fail after a split.
+    if workloads.iter().any(|of| of.colocation.is_some()) || empty_node(status).is_some() {
+        return None;
+    }
+    let nodes = || status.nodes.iter().filter(|node| !node.is_draining);
+    let busy = nodes().find(|node| {
+        is_cpu_bound(node, workloads)
+            && led_writes(node, workloads) >= WRITES_PER_SECOND_MIN
+            && hot_slot(node, &status.shards, workloads).is_none()
+    })?;
+    let idle = nodes().find(|node| {
+        node.reachable
+            && !is_cpu_bound(node, workloads)
+            && !stream_shards(status).any(|shard| node.leads.contains(&shard.id))
+    })?;
+    few_shards(status, &format!("node {} is CPU-bound while node {} leads no streams", busy.id, idle.id))
+}
+
+/// `None` if each node could have a shard already.
+fn few_shards(status: &ClusterStatus, reason: &str) -> Option<Finding> {
+    let count = status.nodes.iter().filter(|node| !node.is_draining).count();
+    let shards = status.slot_owners();
     let what = format!("there are fewer shards ({shards}) than nodes ({count}), and {reason}");
     let advice = format!(
-        "if your pipelines and transactions each keep to one stream or hash tag, run `rivermark cluster reshard {count}`"
+        "if your scripts, pipelines and transactions each keep to one stream or hash tag, run `rivermark cluster reshard {count}`"
     );
-    Some(Finding::new(Kind::FewShards, what, advice))
+    (1..count).contains(&shards).then(|| Finding::new(Kind::FewShards, what, advice))
 }
 
 /// The cluster pays for crossing shards, and needs them neither for its disks nor for its rate.
@@ -187,7 +196,11 @@ mod tests {
     }
 
     fn advice(status: &ClusterStatus, workload: &Workload) -> String {
-        hints(status, &[workload]).into_iter().map(|hint| hint.what + ": " + &hint.advice).collect()
+        empty_node(status)
+            .into_iter()
+            .chain(hints(status, &[workload]))
+            .map(|hint| hint.what + ": " + &hint.advice)
+            .collect()
     }
 
     #[test]

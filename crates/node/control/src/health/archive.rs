@@ -2,7 +2,7 @@
 
 use rivermark_cluster::Topology;
 use rivermark_cluster::archive::{self, Inventory, SILENT_MS_MAX};
-use rivermark_inspect::status::{ArchiveStatus, Finding, Kind, LostPoints};
+use rivermark_inspect::status::{ArchiveStatus, Finding, Kind, LostPoints, Message, Name};
 use rivermark_output::human;
 use rivermark_raft::RaftNode;
 use rivermark_types::{ShardId, UnixMillis};
@@ -71,9 +71,15 @@ pub(super) fn status(latest: &[&wire::ReplicaStatus]) -> Option<ArchiveStatus> {
 pub(super) fn findings(status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
     let warning = || {
         let what = format!("the archiver of {} has a problem", status.location);
-        (!status.warning.is_empty()).then(|| Finding::new(Kind::ArchiveWarning, what, status.warning.clone()))
+        (!status.warning.is_empty())
+            .then(|| Finding::new(Kind::ArchiveWarning, what, reported(&status.warning)))
     };
     behind(status).or_else(warning).into_iter().chain(status.lost.map(|lost| shrunk(&status.location, lost)))
+}
+
+/// An error of the archiver may name the key that it was reading.
+fn reported(error: &str) -> Message {
+    Message::naming(Name::AnyKey, error)
 }
 
 fn behind(status: &ArchiveStatus) -> Option<Finding> {
@@ -94,17 +100,19 @@ fn behind(status: &ArchiveStatus) -> Option<Finding> {
         _ => return None,
     };
     let advice = if !start_problem.is_empty() {
-        format!("the archiver has failed to start: {start_problem}. {FORGET}")
+        Message::from("the archiver has failed to start: ")
+            .and(reported(start_problem))
+            .and(format!(". {FORGET}"))
     } else if status.archiver_silent_ms > SILENT_MS_MAX {
-        format!(
+        Message::from(format!(
             "the archiver is not running, or cannot connect to the cluster: read its output, or start `rivermark backup --follow`. {FORGET}"
-        )
+        ))
     } else if !problem.is_empty() {
-        format!("the archiver has reported: {problem}")
+        Message::from("the archiver has reported: ").and(reported(problem))
     } else if is_old {
-        "the archiver is writing, which takes long for a first base or with a slow store".to_owned()
+        Message::from("the archiver is writing, which takes long for a first base or with a slow store")
     } else {
-        "the store has not answered the archiver's request for a listing".to_owned()
+        Message::from("the store has not answered the archiver's request for a listing")
     };
     Some(Finding::new(Kind::ArchiveBehind, what, advice))
 }

@@ -55,6 +55,7 @@ pub(super) fn assemble(
         recoveries: topology.recoveries().map(Into::into).collect(),
         standby,
         archive: archive::status(&latest),
+        hides_names: false,
     }
 }
 

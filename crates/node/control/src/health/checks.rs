@@ -18,13 +18,14 @@ pub(crate) mod zones;
 use std::collections::BTreeSet;
 
 use rivermark_cluster::Topology;
-use rivermark_inspect::status::{ClusterStatus, Finding, Health, Kind, ReplicaReport, ShardStatus};
+use rivermark_inspect::status::{
+    ClusterStatus, Finding, HISTORY_DAMAGED, Health, Kind, Message, Name, ReplicaReport, ShardStatus,
+};
 use rivermark_output::human;
 use rivermark_types::{ShardId, versions};
 use rivermark_wire::peer::{LostFile, NodeStatus, OtherCluster};
 
 pub use self::redundancy::is_membership_settled;
-use self::replicas::HISTORY_DAMAGED;
 
 pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(|node| check_node(status, node)).collect();
@@ -129,9 +130,9 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
     };
     let value_bytes = shards.iter().flat_map(|shard| shard.values.values()).map(|totals| totals.bytes).sum();
     let advice = format!("{}, or {remedy}", super::values::what_to_delete(value_bytes));
-    let mut what = format!("node {id} {cause}, so {effect}");
+    let mut what = Message::from(format!("node {id} {cause}, so {effect}"));
     if !node.largest_data.is_empty() {
-        what = format!("{what}: {}", node.largest_data);
+        what = what.and(": ").and(super::sharing::mark_prefix(&node.largest_data));
     }
     Some(Finding::new(Kind::WritesRefused, what, advice).on(id))
 }
@@ -213,7 +214,8 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
     }
     let damaged = shard.replicas.iter().filter(|replica| replica.failure_kind == HISTORY_DAMAGED);
     findings.extend(damaged.map(|ReplicaReport { node, failure, advice, .. }| {
-        Finding::new(Kind::HistoryDamaged, format!("shard {} on node {node}: {failure}", shard.id), advice)
+        let place = Message::from(format!("shard {} on node {node}: ", shard.id));
+        Finding::new(Kind::HistoryDamaged, place.and(Message::naming(Name::AnyKey, failure)), advice)
             .on(*node)
     }));
     findings.extend(shard.waiting_dead_letters.iter().map(super::values::finding));

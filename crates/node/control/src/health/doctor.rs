@@ -1,7 +1,7 @@
 //! Examines the cluster: collects the findings of the status, and compares the replicas of each shard.
 
 use futures_util::future::join_all;
-use rivermark_inspect::status::{Finding, Kind, active_shards};
+use rivermark_inspect::status::{Finding, Kind, Redactor, active_shards};
 use rivermark_raft::Comparison;
 use rivermark_server::cluster::handle::ClusterHandle;
 use rivermark_types::LogIndex;
@@ -11,8 +11,14 @@ use crate::health::advice;
 use crate::health::monitor::HealthMonitor;
 use crate::health::workload::workloads;
 
-const CREDENTIAL_HINTS: [&str; 5] =
-    ["ignored-password", "open-port", "passwords-differ", "password-overridden", "password-file-unusable"];
+const CREDENTIAL_HINTS: [&str; 6] = [
+    "ignored-password",
+    "open-port",
+    "passwords-differ",
+    "password-overridden",
+    "password-file-unusable",
+    "password-file-suspicious",
+];
 
 /// The output of `GET /v1/doctor` and `rivermark doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,9 +33,19 @@ pub struct DoctorReport {
     pub hints: Vec<Finding>,
     /// Ordered by id.
     pub shards: Vec<ShardComparison>,
+    /// Whether names of keys, channels or users were removed, because the reader may not see them.
+    #[serde(default)]
+    pub hides_names: bool,
 }
 
 impl DoctorReport {
+    pub fn redact(&mut self, mut redactor: Redactor<'_>) {
+        for finding in self.findings.iter_mut().chain(&mut self.hints) {
+            redactor.finding(finding);
+        }
+        self.hides_names = redactor.has_hidden();
+    }
+
     /// The kinds of its hints that are about mistakes in credentials.
     pub fn credential_hints(&self) -> Vec<&str> {
         let kinds = self.hints.iter().map(|hint| hint.kind.as_str());
@@ -76,6 +92,7 @@ pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -
         findings,
         hints: warnings.chain(status.hints).collect(),
         shards: compared.iter().map(shard_comparison).collect(),
+        hides_names: false,
     }
 }
 

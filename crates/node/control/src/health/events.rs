@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 use rivermark_console::backend::Event;
-use rivermark_inspect::status::ClusterStatus;
+use rivermark_inspect::status::{ClusterStatus, Message};
 use rivermark_server::process::clock::unix_ms;
 
 use crate::health::shard_changes::SlotLayout;
@@ -25,17 +25,13 @@ struct State {
 }
 
 impl Events {
-    pub fn note(&self, what: String) {
-        self.0.lock().note(what);
-    }
-
     /// `rebuilt` has, for each node that answered, how many damaged replicas it has rebuilt.
     pub fn observe(&self, status: &ClusterStatus, rebuilt: impl Iterator<Item = (u64, u64)>) {
         let mut state = self.0.lock();
         for (node, count) in rebuilt {
             state.answered_at.insert(node, unix_ms());
             if state.rebuilt.insert(node, count).unwrap_or(0) < count {
-                state.note(format!("node {node} has rebuilt damaged data from its peers"));
+                state.note(format!("node {node} has rebuilt damaged data from its peers").into());
             }
         }
         // Checks run concurrently, and one that began earlier would show slots migrating back.
@@ -72,13 +68,13 @@ impl Events {
 }
 
 impl State {
-    fn note(&mut self, what: String) {
+    fn note(&mut self, what: Message) {
         self.events.push_front(Event { at: unix_ms(), what });
         self.events.truncate(EVENTS_MAX);
     }
 }
 
-fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
+fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<Message> {
     let only_in = |one: &ClusterStatus, other: &ClusterStatus| {
         let mut findings = one.findings.clone();
         findings.retain(|a| {
@@ -86,13 +82,19 @@ fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
         });
         findings.into_iter()
     };
-    let mut changes: Vec<String> = only_in(now, before).map(|finding| finding.what).collect();
+    let mut changes: Vec<Message> = only_in(now, before).map(|finding| finding.message()).collect();
     changes.extend(only_in(before, now).filter_map(|finding| match (&*finding.kind, finding.node) {
         (_, Some(id)) if !now.nodes.iter().any(|node| node.id == id && node.reachable) => None,
-        ("node-unreachable", Some(id)) => Some(format!("node {id} is reachable again")),
+        ("node-unreachable", Some(id)) => Some(format!("node {id} is reachable again").into()),
         ("no-leader", _) => None,
-        _ => Some(format!("resolved: {}", finding.what)),
+        _ => Some(Message::from("resolved: ").and(finding.message())),
     }));
+    changes.extend(layout_changes(before, now).into_iter().map(Message::from));
+    changes
+}
+
+fn layout_changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
+    let mut changes = Vec::new();
     let description = |status: &ClusterStatus| status.goal.as_ref().map(|goal| goal.description.clone());
     match (description(before), description(now)) {
         (before, Some(goal)) if before.as_ref() != Some(&goal) => {
@@ -141,8 +143,8 @@ mod tests {
         let mut drained = moving.clone();
         drained.shards[0].outgoing.clear();
 
-        assert_eq!(changes(&status(), &moving), [""; 0]);
-        assert_eq!(changes(&moving, &drained), ["node 3 is drained and holds no replicas"]);
-        assert_eq!(changes(&drained, &drained), [""; 0]);
+        assert_eq!(changes(&status(), &moving), []);
+        assert_eq!(changes(&moving, &drained), ["node 3 is drained and holds no replicas".into()]);
+        assert_eq!(changes(&drained, &drained), []);
     }
 }

@@ -46,7 +46,7 @@ use crate::health::replica_report::replica_to_wire;
 use crate::health::routers::Routers;
 use crate::health::status::LocalNodeInfo;
 use crate::health::workload::{is_saturated, shard_loads};
-use crate::health::{archive, sharing, standby};
+use crate::health::{advice, archive, sharing, standby};
 
 const LOG_TARGET: &str = "rivermark_server::health::monitor";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -70,6 +70,7 @@ pub struct HealthMonitor {
     /// What `goal-file` held when it was last read; `None` if there is no such setting.
     pub goal_file: Mutex<Option<Result<GoalFile, String>>>,
     pub has_unusable_password_file: AtomicBool,
+    pub has_suspicious_password: AtomicBool,
     started: Instant,
     /// The cluster's health over successive checks.
     pub health: HealthHistory,
@@ -110,6 +111,7 @@ impl HealthMonitor {
             was_time_ahead: AtomicBool::new(false),
             goal_file: Mutex::default(),
             has_unusable_password_file: false.into(),
+            has_suspicious_password: false.into(),
             started: Instant::now(),
             health,
             events: Events::default(),
@@ -157,7 +159,8 @@ impl HealthMonitor {
     fn password(&self) -> Option<wire::ConfiguredPassword> {
         let described = credentials::describe_password(&self.config.passwords(), &self.cluster.topology())?;
         let has_unusable_file = self.has_unusable_password_file.load(Relaxed);
-        Some(wire::ConfiguredPassword { has_unusable_file, ..described })
+        let is_suspicious = self.has_suspicious_password.load(Relaxed);
+        Some(wire::ConfiguredPassword { has_unusable_file, is_suspicious, ..described })
     }
 
     fn sample_load(&self, elapsed: Duration) {
@@ -370,6 +373,7 @@ impl HealthMonitor {
             let has_work = topology.needs_coordinator() || plan.steps_left() > 0;
             status.goal = has_work.then(|| progress(&topology, &plan, &status.nodes));
         }
+        status.hints.extend(advice::empty_node(&status));
         status.hints.extend(self.goal_file_hints());
         status.hints.extend(goal_files::check(responses));
         status.hints.extend(clients::reported(responses.values().flatten()));

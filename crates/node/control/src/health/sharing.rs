@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rivermark_cluster::Topology;
 use rivermark_commands::limit::{DatabaseUsage, Limit, Owner};
 use rivermark_inspect::Text;
+use rivermark_inspect::status::{Message, Name};
 use rivermark_inspect::usage::{DatabaseRow, PrefixRow, Usage, UserUsageRow};
 use rivermark_output::human;
 use rivermark_server::clients::Clients;
@@ -22,6 +23,8 @@ use super::workload::workloads;
 /// By each of the two sizes. A shard reports more, because the sums may have another order.
 const PREFIXES_SHOWN: usize = 5;
 const PREFIXES_REPORTED: usize = 4 * PREFIXES_SHOWN;
+/// Release 0.7.0 has the same words.
+const BEFORE_PREFIX: &str = "keys that begin with ";
 
 type ByPrefix = BTreeMap<Bytes, DatabaseUsage>;
 
@@ -81,13 +84,20 @@ pub(super) fn largest_data(replicas: &[wire::ReplicaUsage], limit: Limit) -> Opt
         prefixes.remove(&database).unwrap_or_default().into_iter().max_by_key(|(_, part)| part.of(limit));
     // Otherwise the sample has missed a large key, or no prefix stands out.
     if let Some((prefix, part)) = largest.filter(|(_, part)| part.of(limit) >= usage.of(limit) / 4) {
-        text += &format!(
-            ", about {} of it in keys that begin with \"{}\"",
-            human::bytes(part.of(limit)),
-            Text(prefix)
-        );
+        text +=
+            &format!(", about {} of it in {BEFORE_PREFIX}\"{}\"", human::bytes(part.of(limit)), Text(prefix));
     }
     Some(text)
+}
+
+/// Finds the prefix in a text of [`largest_data`], which comes from another node.
+pub(super) fn mark_prefix(largest_data: &str) -> Message {
+    match largest_data.split_once(BEFORE_PREFIX) {
+        Some((sizes, prefix)) => {
+            Message::from(sizes).and(BEFORE_PREFIX).and(Message::naming(Name::AnyKey, prefix))
+        }
+        None => largest_data.into(),
+    }
 }
 
 /// `responses` must have the workloads.

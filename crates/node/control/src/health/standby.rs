@@ -2,7 +2,7 @@
 
 use rivermark_cluster::Topology;
 use rivermark_commands::command::Role;
-use rivermark_inspect::status::{Finding, Kind, StandbyStatus};
+use rivermark_inspect::status::{Finding, Kind, Message, Name, StandbyStatus};
 use rivermark_output::{human, printable};
 use rivermark_raft::RaftNode;
 use rivermark_types::UnixMillis;
@@ -57,12 +57,13 @@ pub(super) fn hint(status: &StandbyStatus) -> Finding {
         None if status.follower_silent_ms.is_none() => "of unknown age".to_owned(),
         None => "incomplete".to_owned(),
     };
-    let selection =
-        if status.selection.is_empty() { String::new() } else { format!(" ({})", status.selection) };
-    let what = format!("this cluster is a standby of {}{selection}, and its copy is {copy}", status.source);
+    let mut what = Message::from(format!("this cluster is a standby of {}", status.source));
+    if !status.selection.is_empty() {
+        what = what.and(" (").and(Message::naming(Name::AnyKey, &status.selection)).and(")");
+    }
     Finding::new(
         Kind::Standby,
-        what,
+        what.and(format!(", and its copy is {copy}")),
         "it refuses writes, and its queues are suspended, until `rivermark promote`",
     )
 }
@@ -93,9 +94,9 @@ fn finding(status: &StandbyStatus) -> Option<Finding> {
     }
     let advice = |usual: &str| {
         if status.problem.is_empty() {
-            usual.to_owned()
+            Message::from(usual)
         } else {
-            format!("the follower has reported: {}", status.problem)
+            Message::from("the follower has reported: ").and(Message::naming(Name::Any, &status.problem))
         }
     };
     let Some(silent_ms) = status.follower_silent_ms else {
@@ -118,7 +119,11 @@ fn finding(status: &StandbyStatus) -> Option<Finding> {
         Some(_) if status.warning.is_empty() => return None,
         Some(_) => {
             let what = "the standby's follower has found a problem, and goes on copying";
-            return Some(Finding::new(Kind::FollowerWarning, what, status.warning.clone()));
+            return Some(Finding::new(
+                Kind::FollowerWarning,
+                what,
+                Message::naming(Name::Any, &status.warning),
+            ));
         }
     };
     Some(Finding::new(
@@ -133,10 +138,9 @@ pub(super) fn suspension_hint(latest: &[&wire::ReplicaStatus]) -> Option<Finding
     let wire::Key { database, name } =
         latest.iter().find_map(|replica| replica.importing_example.as_ref())?;
     let count = human::count(latest.iter().map(|replica| replica.importing_streams).sum());
-    let what = format!(
-        "streams whose policies an import has suspended: {count}, such as {} in database {database}",
-        printable(name)
-    );
+    let what = Message::from(format!("streams whose policies an import has suspended: {count}, such as "))
+        .and(Message::naming(Name::Key { database: *database, name: name.clone() }, printable(name)))
+        .and(format!(" in database {database}"));
     let advice = "their jobs are not retried, and ordered groups deliver nothing. Let the import finish, or send `XIMPORT END key` \
                   to use a copy as it is. `rivermark groups` marks them";
     Some(Finding::new(Kind::StreamsSuspended, what, advice))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivermark_inspect::status::{Finding, Kind, ValueTotals, WaitingDeadLetters};
+use rivermark_inspect::status::{Finding, Kind, Message, ValueTotals, WaitingDeadLetters};
 use rivermark_output::{human, printable};
 use rivermark_wire::peer as wire;
 
@@ -17,18 +17,23 @@ pub(super) fn totals(replica: &wire::ReplicaStatus) -> BTreeMap<String, ValueTot
 pub(super) fn waiting_dead_letters(replica: &wire::ReplicaStatus) -> Vec<WaitingDeadLetters> {
     let of_key = |waiting: &wire::WaitingDeadLetters| {
         let wire::Key { database, name } = waiting.key.as_ref()?;
-        Some(WaitingDeadLetters { database: *database, key: printable(name), count: waiting.count })
+        Some(WaitingDeadLetters {
+            database: *database,
+            key: printable(name),
+            raw_key: name.clone(),
+            count: waiting.count,
+        })
     };
     replica.waiting_dead_letters.iter().filter_map(of_key).collect()
 }
 
 pub(super) fn finding(waiting: &WaitingDeadLetters) -> Finding {
-    let WaitingDeadLetters { database, key, count } = waiting;
+    let WaitingDeadLetters { database, key, count, .. } = waiting;
     let place = if *database == 0 { String::new() } else { format!(" in database {database}") };
-    let what = format!(
-        "the key {key}{place} is a DEADLETTER but holds a value; dead letters that wait for it: {}",
+    let what = Message::from("the key ").and(Message::naming(waiting.name(), key)).and(format!(
+        "{place} is a DEADLETTER but holds a value; dead letters that wait for it: {}",
         human::count(*count)
-    );
+    ));
     let advice = "stop the program that writes that key, and rename or delete the key. Then they arrive";
     Finding::new(Kind::DeadLettersWaiting, what, advice)
 }

@@ -3,6 +3,7 @@
 //! Commands never wait for this code. It reads counters and tables that are kept elsewhere.
 
 mod exposition;
+mod names;
 mod queues;
 pub(crate) mod series;
 mod sharing;
@@ -11,7 +12,6 @@ mod streams;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use rivermark_inspect::status::RefusalCount;
 use rivermark_inspect::status::{Health, active_shards};
 use rivermark_raft::RaftRole;
 use rivermark_raft_log::SyncTimes;
@@ -25,14 +25,16 @@ use rivermark_shards::{Counters, RefusalCause};
 use rivermark_types::{ShardId, UnixMillis};
 
 use self::exposition::{Exposition, timestamp};
+use self::names::ShownNames;
+use super::reader::Reader;
 use crate::health::archive;
-use crate::health::checks::refusals;
 use crate::health::history::HealthHistory;
 use crate::health::standby::local_progress;
 use crate::health::status::role_name;
 use crate::node::Node;
 
-pub async fn render(node: &Node) -> String {
+pub(super) async fn render(node: &Node, reader: &Reader) -> String {
+    let shown = ShownNames::new(&node.config, reader);
     let led = node.cluster.raft.statuses().into_iter().filter(|replica| replica.role == RaftRole::Leader);
     let tables = node.scanner.tables();
     let led = led.map(|replica| replica.shard).collect();
@@ -51,9 +53,9 @@ pub async fn render(node: &Node) -> String {
     resources(node, &mut out);
     storage(node, &mut out);
     redeliveries(node, &mut out);
-    sharing::add(node, &led, &mut out);
-    let mut rows = streams::add(&tables, &led, &letters, &node.config, &mut out);
-    queues::add(node, &led, &mut rows, &mut out);
+    sharing::add(node, &led, &shown, &mut out);
+    let mut rows = streams::add(&tables, &led, &letters, &shown, node.config.metrics_rows_max, &mut out);
+    queues::add(node, &led, &shown, &mut rows, &mut out);
     out.add("rivermark_metrics_rows_left_out", &[], rows.left_out);
     out.render()
 }
@@ -142,9 +144,6 @@ fn process(node: &Node, out: &mut Exposition) {
         out.add("rivermark_access_denied_total", &[("reason", reason.name())], refused);
     }
     out.add("rivermark_connections_rejected_total", &[], refusals.rejected_connections());
-    for RefusalCount { cause, user, count } in refusals::counts(refusals) {
-        out.add("rivermark_refusals_total", &[("cause", &cause), ("user", &user)], count);
-    }
     out.add("rivermark_tls_handshakes_failed_total", &[], stats.failed_handshakes.get());
     out.add("rivermark_client_input_bytes_total", &[], stats.input_bytes.get());
     out.add("rivermark_client_output_bytes_total", &[], stats.output_bytes.get());

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_console::backend::Event;
+use rivermark_inspect::status::{Message, Name};
 use rivermark_inspect::{Checkpoint, Recording};
 use rivermark_store::{Cache, CacheError, Change};
 use rivermark_types::ShardId;
@@ -17,7 +18,9 @@ use crate::health::events::Events;
 const LOG_TARGET: &str = "rivermark_server::inspect::archive";
 const PREFIX: &[u8] = b"stats/";
 /// Then the time, a number among the events of that time, and as the value the text.
-const EVENT: u8 = b'e';
+const EVENT: u8 = b'o';
+/// The same for a text that has names, somewhere. Release 0.7.0 has stored all events so.
+const EVENT_WITH_NAMES: u8 = b'e';
 /// Then the shard and the series' own key.
 const SERIES: u8 = b's';
 /// Then the shard.
@@ -58,6 +61,7 @@ impl ChartCache {
                 }
             }
         }
+        saved.events.sort_by_key(|event| event.at);
         (Self { cache, stored, trends: BTreeMap::new(), queues: saved.queues.clone() }, saved)
     }
 
@@ -75,7 +79,9 @@ impl ChartCache {
             let number =
                 previous.filter(|(time, _)| *time == at).map_or(0, |(_, number): (u64, u32)| number + 1);
             previous = Some((at, number));
-            let key = key(EVENT, &[&at.to_be_bytes(), &number.to_be_bytes()]);
+            let kind = if what.has_names() { EVENT_WITH_NAMES } else { EVENT };
+            let what = what.text();
+            let key = key(kind, &[&at.to_be_bytes(), &number.to_be_bytes()]);
             if !self.stored.contains(&key) {
                 puts.push((
                     key.clone(),
@@ -126,9 +132,11 @@ impl SavedCharts {
         }
         let shard = ShardId::new(u32::from_be_bytes(*rest.first_chunk()?));
         match *kind {
-            EVENT => {
+            EVENT | EVENT_WITH_NAMES => {
                 let at = u64::from_be_bytes(*rest.first_chunk()?);
-                self.events.push(Event { at, what: String::from_utf8_lossy(value).into_owned() });
+                let text = String::from_utf8_lossy(value);
+                let what = if *kind == EVENT { text.into() } else { Message::naming(Name::Any, text) };
+                self.events.push(Event { at, what });
             }
             SERIES => {
                 let recording: &mut Recording = &mut self.shards.entry(shard).or_default().recording;

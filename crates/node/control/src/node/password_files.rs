@@ -1,4 +1,4 @@
-//! Reloads `requirepass-file` and `requirepass-second-file` while the node runs.
+//! Reloads `requirepass-file` and `requirepass-second-file` while the node runs, and reports passwords that look like mistakes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,6 +15,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Runs until the node stops.
 pub async fn follow(node: Arc<Node>, mut hangups: Signal) {
     let Node { config, health_monitor, lifetime, .. } = &*node;
+    let mut last_warnings = config.password_warnings();
+    log_warnings(&last_warnings);
     if [&config.requirepass_file, &config.requirepass_second_file]
         .iter()
         .all(|file| file.as_os_str().is_empty())
@@ -29,11 +31,9 @@ pub async fn follow(node: Arc<Node>, mut hangups: Signal) {
             let _ = tokio::time::timeout(INTERVAL, hangups.recv()).await;
             let files = Arc::clone(config);
             // An operator moves a password from the second file to the first, so in this order it is in at least one.
-            let Ok((second, first)) =
-                offload(move || (files.read_second_password(), files.read_password())).await
-            else {
-                return;
-            };
+            let read =
+                move || (files.read_second_password(), files.read_password(), files.password_warnings());
+            let Ok((second, first, warnings)) = offload(read).await else { return };
             let before = config.passwords();
             let error = match (first, second) {
                 (Ok(first), second) => {
@@ -50,6 +50,11 @@ pub async fn follow(node: Arc<Node>, mut hangups: Signal) {
                 node.access.adopt_passwords();
                 tracing::info!(target: LOG_TARGET, passwords = config.passwords().len(), "reloaded the password files");
             }
+            if warnings != last_warnings {
+                log_warnings(&warnings);
+            }
+            health_monitor.has_suspicious_password.store(!warnings.is_empty(), Ordering::Relaxed);
+            last_warnings = warnings;
             let error = error.map(|error| format!("{error:#}"));
             if error.is_some() && error != last_error {
                 tracing::error!(target: LOG_TARGET, error, "failed to reload a password file; keeping the previous passwords");
@@ -62,4 +67,10 @@ pub async fn follow(node: Arc<Node>, mut hangups: Signal) {
         }
     };
     lifetime.stopping.run_until_cancelled(rounds).await;
+}
+
+fn log_warnings(warnings: &[String]) {
+    for warning in warnings {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
 }

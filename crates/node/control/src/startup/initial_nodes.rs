@@ -99,7 +99,9 @@ fn explain(listed: &InitialNode, fault: &Fault, own_listener: Option<SocketAddr>
             format!("the handshake between nodes failed ({error}). {COMPARE}")
         }
         (Fault::NotANode, _) => {
-            format!("the service at that address does not respond like a Rivermark node. {COMPARE}")
+            format!(
+                "the service at that address does not respond like a Rivermark node. {COMPARE}. Nodes without a secret must run as the same user"
+            )
         }
         (Fault::OtherNode(other), _) => {
             format!("that address belongs to node {other}. Give each node its own node-id, or {CORRECT}")

@@ -38,6 +38,7 @@ pub fn peer_port(node: &Node, secret: Option<Arc<ClusterSecret>>, detects_stalls
         telemetry: Arc::clone(&node.telemetry),
         certificates: node.certificates.clone(),
         secret,
+        admits_by_user: node.config.admits_by_user(),
         topology: cluster.watch_topology(),
         detects_stalls,
     }

@@ -8,6 +8,7 @@ use anyhow::Context;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use rivermark_cluster as cluster;
 use rivermark_config::{Config, InitialNode, Role};
+use rivermark_fs::OsFileSystem;
 use rivermark_raft::{HistoryOptions, InitialCluster, NodeOptions, RaftNode, Timing};
 use rivermark_server::connection::listener::{accept, accept_tls};
 use rivermark_server::node::memory_limit::history_memory;
@@ -17,6 +18,7 @@ use rivermark_server::process::socket::listen;
 use rivermark_server::security::secret::ClusterSecret;
 use rivermark_server::security::tls::Certificates;
 use rivermark_shards::{ClientOptions, Counters, ShardClients, ShardHost};
+use rivermark_store::NodeIdentity;
 use rivermark_types::NodeId;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -38,19 +40,18 @@ const LOG_TARGET: &str = "rivermark_server::startup::start";
 ///
 /// # Errors
 /// An address is in use, or the data directory cannot be used.
-pub async fn start(config: Config) -> anyhow::Result<Running> {
+pub async fn start(mut config: Config) -> anyhow::Result<Running> {
     config.read_password_files()?;
+    // The start of the replicas reports an identity that cannot be read.
+    if let Ok(Some(stored)) = NodeIdentity::read(&OsFileSystem, &config.data_dir) {
+        config.keep_router_id(stored.node.get());
+    }
     tracing::info!(target: LOG_TARGET, version = rivermark_server::process::version::VERSION, config = %config.redacted(), "starting");
     for variable in Config::unknown_variables() {
         tracing::warn!(target: LOG_TARGET, variable, "ignoring an environment variable that matches no setting");
     }
     if let Some(warning) = config.ignored_password() {
         tracing::warn!(target: LOG_TARGET, "NO PASSWORD IS REQUIRED, unless ACL SETUSER has set one. {warning}");
-    }
-    if config.has_padded_password() {
-        tracing::warn!(target: LOG_TARGET,
-            "requirepass begins or ends with white space or a line break, which clients must send too"
-        );
     }
     for port in config.unreachable_ports() {
         tracing::warn!(target: LOG_TARGET, "{port}");
@@ -66,7 +67,7 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
         tracing::warn!(target: LOG_TARGET,
             rpc = %config.rpc_address,
             "the RPC port is unauthenticated, so anyone who can reach it can act as a node: set the same \
-             cluster-secret on every node"
+             cluster-secret on every node, without cluster-secret-optional"
         );
     }
     let platform = Platform::for_host(&config, certificates.as_ref(), secret);

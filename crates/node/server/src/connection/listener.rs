@@ -100,7 +100,7 @@ async fn next(node: &Node, listener: &dyn Listener) -> Option<(AnySocket, Socket
                 return Some((stream, peer));
             }
             Err(error) => {
-                node.telemetry.refusals.record(&Refusal::new(Cause::AcceptFailure, b""), error);
+                node.telemetry.refusals.record(&Refusal::new(Cause::AcceptFailure, b""), error.to_string());
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

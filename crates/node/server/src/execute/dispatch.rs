@@ -20,7 +20,7 @@ use rivermark_router as router;
 use rivermark_router::redirect::Redirect;
 use rivermark_router::slices::needs_slices;
 use rivermark_router::{owner_of, plan_move, plan_query, sole_owner};
-use rivermark_types::Slot;
+use rivermark_types::{DatabaseIndex, Slot, StreamKey};
 
 use super::{refused_adds, scripts};
 use crate::clients::Client;
@@ -249,7 +249,7 @@ fn plan(
     request: &Request,
     Prepared { mut parsed, is_restricted_copy }: Prepared,
 ) -> Result<(Shape, Next), ReplyError> {
-    redirect(node, topology, client, spec, request)?;
+    redirect(node, topology, client, state.database, spec, request)?;
     add_connection(&mut parsed, Marker { node, state, client });
     note_keys(node, state.account.name(), spec, &parsed, topology);
     let permit = || Permit::new(&state.account, spec, request, state.database);
@@ -429,6 +429,7 @@ fn redirect(
     node: &Node,
     topology: &Topology,
     client: &Client,
+    database: DatabaseIndex,
     spec: &'static CommandSpec,
     request: &Request,
 ) -> Result<(), ReplyError> {
@@ -447,10 +448,12 @@ fn redirect(
         && let Some(first) = names()?.next()
     {
         let other = names()?.find(|name| Slot::of(name) != Slot::of(first));
+        let key = |name| StreamKey::new(database, bytes::Bytes::copy_from_slice(name));
+        let keys = other.map(|other| [first, other].map(key));
         node.telemetry.refusals.record_crossslot(
             client.account().name(),
             spec.name,
-            other.map(|other| [first, other]),
+            keys.as_ref().map(<[_; 2]>::each_ref),
         );
     }
     Err(redirected(translate_redirect(node.config.address_view_at(client.local().port()), redirect)))

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rivermark_commands::Outcome;
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::value::ValueType;
+use rivermark_inspect::status::{Message, Name};
 use rivermark_protocol::reply::write_outcome;
 use rivermark_protocol::{Frame, Output, Protocol, RedisVersion, ReplyError, ReplyWriter};
 
@@ -57,7 +58,9 @@ fn write_error(
 ) -> &'static str {
     writer.error(error);
     if let Some(cause) = Cause::of(error) {
-        telemetry.refusals.record(&Refusal::new(cause, client.account().name()), error);
+        telemetry
+            .refusals
+            .record(&Refusal::new(cause, client.account().name()), Message::naming(Name::Any, error));
     }
     error.code()
 }

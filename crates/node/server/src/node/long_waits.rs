@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rivermark_inspect::Text;
+use rivermark_inspect::status::{Message, Name};
 use rivermark_types::{ConnectionId, ShardId};
 use tokio::time::Instant;
 
@@ -92,7 +93,7 @@ impl Sampler {
                 let info = client.info();
                 let count = u64::from(!std::mem::replace(&mut wait.is_counted, true));
                 let refusal = Refusal { count, waited, ..Refusal::new(cause, info.account.name()) };
-                let detail = format_args!("client {} after {}", client.id, info.command.to_uppercase());
+                let detail = format!("client {} after {}", client.id, info.command.to_uppercase());
                 node.telemetry.refusals.record(&refusal, detail);
                 if cause == Cause::ScriptWait {
                     // The time behind a script says nothing about what the client waits for next.
@@ -118,7 +119,9 @@ impl Sampler {
             *by_user.entry(client.account().name().clone()).or_default() += 1;
         }
         if let Some((user, count)) = by_user.into_iter().max_by_key(|(_, count)| *count) {
-            let detail = format_args!("the user {} has {count} of its connections", Text::of(&user));
+            let detail = Message::from("the user ")
+                .and(Message::naming(Name::User(user.clone()), Text(user)))
+                .and(format!(" has {count} of its connections"));
             refusals.record(&Refusal { count: 0, ..Refusal::new(Cause::MaxClients, b"") }, detail);
         }
     }

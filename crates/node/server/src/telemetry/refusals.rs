@@ -5,13 +5,13 @@
 mod cause;
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_cluster::Topology;
 use rivermark_inspect::Text;
+use rivermark_inspect::status::{Message, Name};
 use rivermark_types::{ShardId, StreamKey};
 use tokio::time::Instant;
 
@@ -61,7 +61,7 @@ pub struct Episode {
     pub subject: Subject,
     pub by_user: BTreeMap<Bytes, u64>,
     /// More about a recent one, for people. May be empty.
-    pub detail: String,
+    pub detail: Message,
     since: Instant,
     last_at: Instant,
 }
@@ -111,11 +111,11 @@ fn add(by_user: &mut BTreeMap<Bytes, u64>, user: &[u8], count: u64) {
 }
 
 impl Refusals {
-    pub fn record(&self, refusal: &Refusal<'_>, detail: impl Display) {
+    pub fn record(&self, refusal: &Refusal<'_>, detail: impl Into<Message>) {
         let Refusal { cause, subject, user, count, waited } = *refusal;
         let now = Instant::now();
         let since = now.checked_sub(waited).unwrap_or(now);
-        let detail = detail.to_string();
+        let detail = detail.into();
         let mut table = self.0.lock();
         add(table.totals.entry(cause).or_default(), user, count);
         *table.counted.entry(cause).or_default() += count;
@@ -123,7 +123,7 @@ impl Refusals {
             cause,
             subject,
             by_user: BTreeMap::new(),
-            detail: String::new(),
+            detail: Message::default(),
             since,
             last_at: now,
         };
@@ -134,7 +134,7 @@ impl Refusals {
         add(&mut episode.by_user, user, count);
         episode.since = episode.since.min(since);
         episode.last_at = now;
-        if !detail.is_empty() {
+        if !detail.text().is_empty() {
             episode.detail = detail;
         }
     }
@@ -158,20 +158,25 @@ impl Refusals {
         let Some(first) = keys.next() else { return };
         let shard = topology.shard_of(first.slot());
         if let Some(other) = keys.find(|key| topology.shard_of(key.slot()) != shard) {
-            self.record_crossslot(user, command, Some([first.name(), other.name()]));
+            self.record_crossslot(user, command, Some([first, other]));
         }
     }
 
     /// `keys` is `None` for a script that needs all keys, as KEYS does.
-    pub fn record_crossslot(&self, user: &[u8], command: &str, keys: Option<[&[u8]; 2]>) {
-        let keys = match keys.map(|keys| keys.map(|key| Text::of(&key[..key.len().min(KEY_BYTES_MAX)]))) {
-            Some([one, other]) => format!("the keys \"{one}\" and \"{other}\""),
-            None => "keys of several shards".to_owned(),
+    pub fn record_crossslot(&self, user: &[u8], command: &str, keys: Option<[&StreamKey; 2]>) {
+        let quoted = |key: &StreamKey| {
+            // A slice would keep the whole request alive.
+            let Text(name) = Text::of(&key.name()[..key.name().len().min(KEY_BYTES_MAX)]);
+            let shown = Text(name.clone());
+            let name = Name::Key { database: key.database().get().into(), name };
+            Message::from("\"").and(Message::naming(name, shown)).and("\"")
         };
-        self.record(
-            &Refusal::new(Cause::CrossSlot, user),
-            format_args!("{} with {keys}", command.to_uppercase()),
-        );
+        let keys = match keys {
+            Some(keys) => Message::from("the keys ").and(Message::join(keys.map(quoted), " and ")),
+            None => Message::from("keys of several shards"),
+        };
+        let detail = Message::from(format!("{} with ", command.to_uppercase())).and(keys);
+        self.record(&Refusal::new(Cause::CrossSlot, user), detail);
     }
 
     /// Records a command that only Redis has.

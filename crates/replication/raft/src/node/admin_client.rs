@@ -85,7 +85,7 @@ pub enum AdminError {
     #[error(
         "{0} accepts connections, but no node answered on its RPC port. This command needs the `cluster-secret` or the \
          certificate of a node: name a configuration that has it with --config, or set RIVERMARK_CLUSTER_SECRET to what \
-         `rivermark secret --show` prints in a node's container"
+         `rivermark secret --show` prints in a node's container. A node without either admits only its own user and root"
     )]
     NotAdmitted(String),
 }

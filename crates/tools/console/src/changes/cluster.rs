@@ -15,7 +15,7 @@ pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, 
             .ok_or_else(|| format!("the URL has no `{name}` parameter"))
     };
     let node = number("node")? as u64;
-    let cluster = context.backend.cluster().await.status;
+    let cluster = context.backend.cluster(Some(context.user)).await.status;
     let replicas = |id: u32| {
         cluster.shards.iter().filter(move |shard| shard.id == id).flat_map(|shard| shard.all_replicas())
     };

@@ -29,7 +29,8 @@ pub async fn page(backend: &dyn Backend, context: Result<RequestContext<'_>, Fai
     let is_unlocked = context.as_ref().is_ok_and(|context| context.is_unlocked);
     let shows_all_events = context.as_ref().is_ok_and(|context| context.query.text("events").is_some());
     let mut page = Page::live("Cluster", "./");
-    let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &context?).await });
+    let reader = context.as_ref().ok().map(|context| context.user);
+    let (cluster, losses) = join!(backend.cluster(reader), async { add_streams(&mut page, &context?).await });
     let now = backend.now();
     let status = &cluster.status;
     let may_operate = may_operate && status.health != Health::Down;
@@ -49,7 +50,7 @@ pub async fn page(backend: &dyn Backend, context: Result<RequestContext<'_>, Fai
             .banners
             .push(Banner::new(Tone::Plain, spans!["Streams are hidden."]).line(sentence(other.message()))),
     }
-    let events = cluster.events.iter().map(|event| (event.at, sentence(&event.what)));
+    let events = cluster.events.iter().map(|event| (event.at, sentence(event.what.text())));
     // A button in every cell would distract from the states, so they appear only on request.
     let unlock =
         (may_operate && !is_unlocked).then(|| spans![Span::link("Move leaders or drain a node", "unlock")]);

@@ -1,9 +1,9 @@
 //! The health of a cluster, and the reasons for it.
 
-use rivermark_wire::peer as wire;
 use serde::{Deserialize, Serialize};
 
 use super::kinds::Kind;
+use super::names::{Mentions, Message};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -48,11 +48,15 @@ pub struct Finding {
     /// How long the queried node has seen the finding.
     #[serde(default)]
     pub for_ms: u64,
+    /// Where `what` and `advice` have names. Either text may only be appended to.
+    #[serde(skip)]
+    pub mentions: Mentions,
 }
 
 impl Finding {
-    pub fn new(kind: Kind, what: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { what: what.into(), advice: advice.into(), kind: kind.name().to_owned(), ..Self::default() }
+    /// A name of a key, a channel or a user must be a part of its own in these texts: see [`Message::naming`].
+    pub fn new(kind: Kind, what: impl Into<Message>, advice: impl Into<Message>) -> Self {
+        Self::of_kind(kind.name().to_owned(), what, advice)
     }
 
     pub fn on(self, node: u64) -> Self {
@@ -61,17 +65,5 @@ impl Finding {
 
     pub fn of(self, shard: u32) -> Self {
         Self { shard: Some(shard), ..self }
-    }
-}
-
-impl From<wire::Finding> for Finding {
-    fn from(wire::Finding { kind, what, advice, shard }: wire::Finding) -> Self {
-        Self { kind, what, advice, shard, ..Self::default() }
-    }
-}
-
-impl From<Finding> for wire::Finding {
-    fn from(Finding { kind, what, advice, shard, .. }: Finding) -> Self {
-        Self { kind, what, advice, shard }
     }
 }

@@ -148,7 +148,7 @@ kinds! {
             "Fewer shards would be faster, because pipelines or transactions often wait for one shard after another. The hint appears \
              only if a single shard could handle the load, meaning that every node already stores all streams and the cluster gets at \
              most 100,000 writes a second"),
-        FewShards("few-shards", Hint, "A node stores no streams, or a leader is CPU-bound while another node leads no shard"),
+        FewShards("few-shards", Hint, "A node stores no streams. `rivermark doctor` also gives it if a leader is CPU-bound while another node leads no shard"),
         ShardSaturated("shard-saturated", Hint,
             "A shard applies writes or runs scripts nearly all the time, and its clients rely on their keys sharing it, or it has no \
              node to spread to"),
@@ -168,12 +168,14 @@ kinds! {
              with another password or with none. CONFIG SET `requirepass` and ACL SETUSER `default` both create that definition"),
         PasswordFileUnusable("password-file-unusable", Hint,
             "A node's `requirepass-file` is blank or unreadable. The node keeps its password, but would not start again"),
+        PasswordFileSuspicious("password-file-suspicious", Hint,
+            "The first line of a password file has white space at an end, or is blank or a comment above another line"),
         SecondPassword("second-password", Hint,
             "Nodes also accept the password in `requirepass-second-file`. Delete that file when the \
              [change](../operating/security.md#the-password-of-default) is done"),
         OpenPort("open-port", Hint,
-            "An RPC port is reachable beyond loopback, with neither a cluster secret nor TLS. Anyone who can reach it can read all \
-             data"),
+            "An RPC port needs no credentials, because of `rpc-trusted-network` or `cluster-secret-optional`. Anyone who can reach \
+             it can read all data"),
         IgnoredPassword("ignored-password", Hint, "Only in `rivermark doctor`: a node requires no password, although one was configured"),
     }
     Archive {

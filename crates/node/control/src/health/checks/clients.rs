@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rivermark_inspect::status::{Finding, Kind};
+use rivermark_inspect::status::{Finding, Kind, Message, Name};
 use rivermark_output::human;
 use rivermark_server::clients::pubsub::Subscribers;
 use rivermark_server::clients::sentinel::Sentinel;
@@ -99,14 +99,18 @@ impl ClientHints {
         let recent = self.counters.refused_scripts.recent();
         let advice = advice_for(recent.first()?.0.cause);
         let describe = |(ScriptRefusal { script, key, cause }, count): &(ScriptRefusal, u64)| {
-            let key = key.as_ref().map(|key| format!(" on \"{key}\"")).unwrap_or_default();
-            format!("{script}{key} at {} ({})", cause.name(), human::count(*count))
+            let mut text = Message::from(script);
+            if let Some(key) = key {
+                text = text.and(" on \"").and(Message::naming(Name::AnyKey, key)).and("\"");
+            }
+            text.and(format!(" at {} ({})", cause.name(), human::count(*count)))
         };
         let mut listed = Vec::from_iter(recent.iter().take(NAMES_MAX).map(describe));
         if recent.len() > NAMES_MAX {
-            listed.push("and others, which the log names".to_owned());
+            listed.push("and others, which the log names".into());
         }
-        let what = format!("scripts were refused, and wrote nothing: {}", listed.join(", "));
+        let what =
+            Message::from("scripts were refused, and wrote nothing: ").and(Message::join(listed, ", "));
         let advice = format!(
             "{advice}. A library may hide the error. The hint ends ten minutes after the last refusal, or with CONFIG RESETSTAT on node {}",
             self.cluster.id()
@@ -130,10 +134,9 @@ impl ClientHints {
         let name = NOTIFICATION_PREFIXES
             .iter()
             .find_map(|prefix| self.subscribers.name_with_prefix(prefix.as_bytes()))?;
-        let what = format!(
-            "a client has subscribed to \"{}\", but there are no keyspace notifications",
-            name.escape_ascii()
-        );
+        let what = Message::from("a client has subscribed to \"")
+            .and(Message::naming(Name::Channel(name.clone()), name.escape_ascii()))
+            .and("\", but there are no keyspace notifications");
         let advice =
             "find it with CLIENT LIST TYPE pubsub. To act at a deadline, add a delayed entry to a stream";
         Some(Finding::new(Kind::KeyspaceNotifications, what, advice))

@@ -1,7 +1,9 @@
 //! Checks that every shard has its number of replicas, and says what becomes of those on a node that is down.
 
 use rivermark_cluster::planner::are_too_many_away;
-use rivermark_inspect::status::{ClusterStatus, Finding, Kind, ReplicaReport, ShardState, ShardStatus};
+use rivermark_inspect::status::{
+    ClusterStatus, Finding, Kind, Message, Name, ReplicaReport, ShardState, ShardStatus,
+};
 use rivermark_output::human;
 use rivermark_raft::RefusedSnapshot;
 use rivermark_types::ShardId;
@@ -34,9 +36,10 @@ pub(super) fn check_shard(status: &ClusterStatus, shard: &ShardStatus) -> Option
 }
 
 pub fn unverified(shard: ShardId, reason: &str) -> Finding {
-    let what = format!(
-        "shard {shard} keeps a replica that it was to delete, because the others are not verified: {reason}"
-    );
+    let what =
+        format!("shard {shard} keeps a replica that it was to delete, because the others are not verified: ");
+    // The reason may be damaged history.
+    let what = Message::from(what).and(Message::naming(Name::AnyKey, reason));
     let advice = "keep all its nodes running, so that they can repair each other. If entries stay damaged, copy the data directories, \
                   and remove the entries with XDELDAMAGED";
     Finding::new(Kind::ReplicasUnverified, what, advice).of(shard.get())

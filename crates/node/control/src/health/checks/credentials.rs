@@ -14,8 +14,7 @@ const LOG_TARGET: &str = "rivermark_server::health::checks::passwords";
 
 /// Whether the cluster stores nothing that keeps a client without a password out.
 pub(crate) fn is_default_open(topology: &Topology) -> bool {
-    let default = topology.users().get(DEFAULT_USER).map(|record| &record.user);
-    default.is_none_or(|user| user.login == Login::Enabled && user.passwords == Passwords::NoPass)
+    topology.users().is_default_open().unwrap_or(true)
 }
 
 /// What a node tells the others about its passwords. `None` if it has none, and until it knows its cluster.
@@ -38,7 +37,7 @@ pub(crate) fn describe_password(passwords: &[String], topology: &Topology) -> Op
         fingerprint,
         is_overridden,
         has_second: passwords.len() > 1,
-        has_unusable_file: false,
+        ..ConfiguredPassword::default()
     })
 }
 
@@ -54,7 +53,7 @@ pub(crate) fn open_ports<'a>(responses: impl Iterator<Item = &'a NodeStatus>) ->
         name_nodes(open)?
     );
     let advice = "generate a secret with `rivermark secret`, and add the same `cluster-secret = \"…\"` to the \
-        configuration of every node; docs/operating/security.md has the steps for a running cluster";
+        configuration of every node, without `cluster-secret-optional`; docs/operating/security.md has the steps for a running cluster";
     Some(Finding::new(Kind::OpenPort, what, advice))
 }
 
@@ -106,7 +105,8 @@ impl ConfiguredPasswords {
         }
         self.logged.clone_from(&hint);
         // With another hint, not every node accepts the second password yet.
-        hint.or_else(|| self.second_password()).into_iter().chain(self.unusable_file()).collect()
+        let hints = [hint.or_else(|| self.second_password()), self.unusable_file(), self.suspicious_file()];
+        hints.into_iter().flatten().collect()
     }
 
     fn second_password(&self) -> Option<Finding> {
@@ -121,6 +121,15 @@ impl ConfiguredPasswords {
             format!("a password file is blank or unreadable on {nodes}, so a restart there would fail");
         let advice = "correct the file that the log names. The previous passwords stay in force until then";
         Some(Finding::new(Kind::PasswordFileUnusable, what, advice))
+    }
+
+    fn suspicious_file(&self) -> Option<Finding> {
+        let nodes = self.nodes_where(|report| report.password.is_some_and(|it| it.is_suspicious))?;
+        let what =
+            format!("a password file on {nodes} looks like a mistake, so clients may be unable to log in");
+        let advice =
+            "the first line is the password, with all its spaces. Correct the file that the log names";
+        Some(Finding::new(Kind::PasswordFileSuspicious, what, advice))
     }
 
     fn difference(&self) -> Option<Finding> {

@@ -1,7 +1,7 @@
 //! Hints for the databases and users that are near a limit, or at it.
 
 use rivermark_commands::limit::Owner;
-use rivermark_inspect::status::{Finding, Kind};
+use rivermark_inspect::status::{Finding, Kind, Message, Name};
 use rivermark_inspect::usage::amount;
 use rivermark_server::telemetry::limit_uses::LimitUse;
 use rivermark_types::NodeId;
@@ -23,26 +23,32 @@ pub(super) fn hints(node: NodeId, uses: &[LimitUse]) -> Vec<Finding> {
         let advice = format!(
             "at its limit, a user is refused or slowed. Find its programs with `rivermark clients`, {raise}"
         );
-        Finding::new(Kind::UserLimit, format!("at node {node}, {what}"), advice)
+        Finding::new(Kind::UserLimit, Message::from(format!("at node {node}, ")).and(what), advice)
     });
     of_databases.into_iter().chain(of_users).collect()
 }
 
-fn list(uses: &[&LimitUse]) -> Option<String> {
+fn list(uses: &[&LimitUse]) -> Option<Message> {
     let describe = |LimitUse { owner, limit, used, max }: &&LimitUse| {
+        let owner = match owner {
+            Owner::Database(_) => Message::from(owner.to_string()),
+            Owner::User(name) => {
+                Message::from("user ").and(Message::naming(Name::User(name.clone()), name.escape_ascii()))
+            }
+        };
         let state = if used >= max { "has reached" } else { "is near" };
-        format!(
-            "{owner} {state} its {} limit ({} of {})",
+        owner.and(format!(
+            " {state} its {} limit ({} of {})",
             limit.name(),
             amount(*limit, *used),
             amount(*limit, *max)
-        )
+        ))
     };
     let mut parts = Vec::from_iter(uses.iter().take(NAMES_MAX).map(describe));
     if uses.len() > NAMES_MAX {
-        parts.push(format!("{} more limits are near", uses.len() - NAMES_MAX));
+        parts.push(format!("{} more limits are near", uses.len() - NAMES_MAX).into());
     }
-    (!parts.is_empty()).then(|| parts.join("; "))
+    (!parts.is_empty()).then(|| Message::join(parts, "; "))
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! Derives findings, hints and log lines from the node's table of refusals and long waits.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rivermark_cluster::Topology;
 use rivermark_cluster::settings::Redirects;
 use rivermark_inspect::Text;
-use rivermark_inspect::status::{ClusterStatus, Finding, Kind, RefusalCount};
+use rivermark_inspect::status::{ClusterStatus, Finding, Kind, Message, Name, RefusalCount};
 use rivermark_output::human;
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_server::telemetry::refusals::{Cause, Episode, Refusals, Severity, Subject};
@@ -29,8 +29,8 @@ pub fn kind(cause: Cause) -> String {
     }
 }
 
-fn finding(cause: Cause, what: String, advice: impl Into<String>) -> Finding {
-    Finding { kind: kind(cause), what, advice: advice.into(), ..Finding::default() }
+fn finding(cause: Cause, what: impl Into<Message>, advice: impl Into<Message>) -> Finding {
+    Finding::of_kind(kind(cause), what, advice)
 }
 
 pub(crate) fn counts(refusals: &Refusals) -> Vec<RefusalCount> {
@@ -74,28 +74,30 @@ pub(super) fn hints(node: NodeId, topology: &Topology, episodes: &[Episode]) -> 
 fn describe(node: NodeId, episode: &Episode) -> Finding {
     let Episode { cause, subject, detail, .. } = episode;
     let seconds = episode.duration().as_secs();
-    let mut what = format!("clients of node {node} {}", cause.effect());
+    let effect = Message::from(format!("clients of node {node} {}", cause.effect()));
     if let Subject::Shard(shard) = subject {
-        let _ = write!(what, " from shard {shard} for {seconds} s");
+        let what = effect.and(format!(" from shard {shard} for {seconds} s"));
         return finding(*cause, what, cause.advice()).of(shard.get());
     }
-    let _ = write!(what, " ({} in {seconds} s{})", human::count(episode.count()), users(episode));
-    if !detail.is_empty() {
-        let _ = write!(what, ": {detail}");
+    let count = human::count(episode.count());
+    let mut what = effect.and(format!(" ({count} in {seconds} s")).and(users(episode)).and(")");
+    if !detail.text().is_empty() {
+        what = what.and(": ").and(detail.clone());
     }
     finding(*cause, what, cause.advice())
 }
 
 /// Names the users that were hit most often, unless that is only `default`.
-fn users(episode: &Episode) -> String {
+fn users(episode: &Episode) -> Message {
     let mut named: Vec<_> = episode.by_user.iter().filter(|(user, _)| !user.is_empty()).collect();
     if named.iter().all(|(user, _)| *user == rivermark_cluster::DEFAULT_USER) {
-        return String::new();
+        return Message::default();
     }
     named.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-    let names: Vec<_> = named.iter().take(USERS_MAX).map(|(user, _)| Text::of(user).to_string()).collect();
+    let name = |user: &Bytes| Message::naming(Name::User(user.clone()), Text::of(user));
+    let names = named.iter().take(USERS_MAX).map(|(user, _)| name(user));
     let others = if named.len() > USERS_MAX { " and others" } else { "" };
-    format!(", as user {}{others}", names.join(", "))
+    Message::from(", as user ").and(Message::join(names, ", ")).and(others)
 }
 
 fn missing_commands(episodes: &[Episode]) -> Option<Finding> {
@@ -122,7 +124,8 @@ fn crossslot(episode: &Episode, topology: &Topology, ending: &str) -> Option<Fin
         return None;
     };
     let count = human::count(episode.count());
-    let what = format!("clients get CROSSSLOT ({count} so far), most recently for {}", episode.detail);
+    let what = Message::from(format!("clients get CROSSSLOT ({count} so far), most recently for "))
+        .and(episode.detail.clone());
     Some(Finding::new(Kind::Crossslot, what, format!("{remedy}. A library may hide the error. {ending}")))
 }
 

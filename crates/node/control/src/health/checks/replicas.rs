@@ -1,12 +1,9 @@
 //! Checks one replica for failures and lag.
 
-use rivermark_inspect::status::{Finding, Kind, ReplicaReport};
+use rivermark_inspect::status::{Finding, HISTORY_DAMAGED, Kind, ReplicaReport};
 use rivermark_output::human;
 
 use crate::health::LAG_READY_MAX;
-
-/// The failure of a replica that lacks some entries, and serves everything else.
-pub(super) const HISTORY_DAMAGED: &str = "history-damaged";
 
 pub(super) fn check(shard: u32, replica: &ReplicaReport) -> Option<Finding> {
     let place = format!("shard {shard} on node {}", replica.node);

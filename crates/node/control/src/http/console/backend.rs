@@ -8,6 +8,7 @@ use rivermark_config::{AddressView, ConsoleMode};
 use rivermark_console::backend::{Backend, Cluster, Policy, User};
 use rivermark_console::{Console, backend as page};
 use rivermark_inspect::Failure;
+use rivermark_inspect::status::{Name, Redactor};
 use rivermark_server::clients::access::{Principal, Reason};
 use rivermark_server::process::clock::unix_ms;
 use rivermark_server::security::secret::ClusterSecret;
@@ -24,8 +25,8 @@ pub struct Consoles {
     pub external: Arc<Console>,
 }
 
-/// Sets up the console. `None` if the console is turned off.
-pub fn open(node: &Arc<Node>, secret: Option<&ClusterSecret>) -> Option<Consoles> {
+/// Sets up the console. Even if it is turned off, it checks the logins of the status and the metrics.
+pub fn open(node: &Arc<Node>, secret: Option<&ClusterSecret>) -> Consoles {
     let config = &node.config;
     let policy = Policy {
         node: config.node_id,
@@ -37,8 +38,7 @@ pub fn open(node: &Arc<Node>, secret: Option<&ClusterSecret>) -> Option<Consoles
     let console = |is_external| {
         Arc::new(Console::new(Box::new(NodeBackend { node: Arc::clone(node), is_external }), policy, &key))
     };
-    (config.console != ConsoleMode::No)
-        .then(|| Consoles { internal: console(false), external: console(true) })
+    Consoles { internal: console(false), external: console(true) }
 }
 
 struct NodeBackend {
@@ -114,16 +114,23 @@ impl Backend for NodeBackend {
         Ok(ConsoleUser::boxed(&self.node, account, address))
     }
 
-    fn cluster(&self) -> BoxFuture<'_, Cluster> {
+    fn cluster<'a>(&'a self, reader: Option<&'a dyn User>) -> BoxFuture<'a, Cluster> {
         Box::pin(async move {
             let monitor = &self.node.health_monitor;
-            let status = translate(monitor.cluster_status().await, self.view());
+            let mut status = translate(monitor.cluster_status().await, self.view());
+            let mut events = monitor.events.latest();
+            let may_see = |name: &Name| reader.is_some_and(|user| user.may_see(name));
+            let mut redactor = Redactor::new(&may_see);
+            redactor.status(&mut status);
+            for event in &mut events {
+                redactor.message(&mut event.what);
+            }
             let seen_at = status
                 .nodes
                 .iter()
                 .filter_map(|node| Some((node.id, monitor.events.seen_at(node.id)?)))
                 .collect();
-            Cluster { status, seen_at, events: monitor.events.latest() }
+            Cluster { status, seen_at, events }
         })
     }
 }

@@ -1,5 +1,6 @@
 //! A console user's reads and changes, with the permissions that a connection of that user would have.
 
+mod names;
 mod questions;
 
 use std::net::SocketAddr;
@@ -12,6 +13,7 @@ use rivermark_audit::AuditEvent;
 use rivermark_console::backend::{Library, Operation, User};
 use rivermark_inspect::clients::ClientRef;
 use rivermark_inspect::question::AnyQuestion;
+use rivermark_inspect::status::Name;
 use rivermark_inspect::{CommandReply, Failure, Text};
 use rivermark_protocol::commands::parsed::{ClientCommand, ClientsCommand, ConnectionCommand};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
@@ -116,6 +118,10 @@ impl User for ConsoleUser {
 
     fn may(&self, command: &str, db: u8, stream: &[u8]) -> bool {
         DatabaseIndex::new(db).is_some_and(|database| self.query.account.may(command, database, stream))
+    }
+
+    fn may_see(&self, name: &Name) -> bool {
+        names::may_see(&self.query.account, name)
     }
 
     fn answer<'a>(&'a self, question: AnyQuestion<'a>) -> BoxFuture<'a, Result<(), Failure>> {

@@ -6,17 +6,22 @@ use std::collections::BTreeSet;
 use rivermark_inspect::queues::{JobKind, QueueRow, QueueState};
 use rivermark_stream::Machine;
 use rivermark_types::ShardId;
-use rivermark_types::glob::glob_matches;
 
 use super::exposition::{Exposition, timestamp};
-use super::streams::{Rows, label};
+use super::names::{ShownNames, label};
+use super::streams::Rows;
 use crate::node::Node;
 
 const PROBLEMS: [QueueState; 2] = [QueueState::Stalled, QueueState::Behind];
 
 /// `rows` has what the streams have left of `metrics-rows-max`.
-pub fn add(node: &Node, led: &BTreeSet<ShardId>, rows: &mut Rows, out: &mut Exposition) {
-    let patterns = &node.config.metrics_streams.0;
+pub fn add(
+    node: &Node,
+    led: &BTreeSet<ShardId>,
+    shown: &ShownNames<'_>,
+    rows: &mut Rows,
+    out: &mut Exposition,
+) {
     for shard in led.iter().filter(|shard| **shard != ShardId::METADATA) {
         let Some(replica) = node.cluster.raft.replica(*shard) else { continue };
         let (mut queues, _) = node.scanner.queues_of(&replica);
@@ -28,7 +33,7 @@ pub fn add(node: &Node, led: &BTreeSet<ShardId>, rows: &mut Rows, out: &mut Expo
         out.add("rivermark_list_items_removed_total", &[shard], lists.removed);
         totals(&queues, shard, out);
 
-        queues.retain(|row| patterns.iter().any(|pattern| glob_matches(pattern.as_bytes(), &row.key.0)));
+        queues.retain(|row| shown.has_key(&row.key.0));
         queues.sort_by_key(|row| Reverse((row.backlog_state(), row.length)));
         for row in queues.iter().filter(|row| rows.admit(row.key.0.len(), true)) {
             queue(row, shard, out);

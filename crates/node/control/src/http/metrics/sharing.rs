@@ -8,7 +8,7 @@ use rivermark_stream::Machine;
 use rivermark_types::ShardId;
 
 use super::exposition::Exposition;
-use super::streams::label;
+use super::names::ShownNames;
 use crate::health::sharing::of_users;
 use crate::node::Node;
 
@@ -17,17 +17,38 @@ const USERS_MAX: usize = 100;
 /// The fullest ones are reported.
 const LIMITS_MAX: usize = 200;
 
-pub fn add(node: &Node, led: &BTreeSet<ShardId>, out: &mut Exposition) {
+pub fn add(node: &Node, led: &BTreeSet<ShardId>, shown: &ShownNames<'_>, out: &mut Exposition) {
     databases(node, led, out);
-    users(node, out);
-    for used in node.telemetry.limit_uses.all().iter().take(LIMITS_MAX) {
+    users(node, shown, out);
+    limits(node, shown, out);
+    refusals(node, shown, out);
+}
+
+/// The fullest of the hidden users stands for them all, so that the alert fires for any of them.
+fn limits(node: &Node, shown: &ShownNames<'_>, out: &mut Exposition) {
+    let mut reported = BTreeSet::new();
+    for used in node.telemetry.limit_uses.all() {
         let (kind, name) = match &used.owner {
             Owner::Database(database) => ("db", format!("db{}", database.get())),
-            Owner::User(name) => ("user", label(name)),
+            Owner::User(name) => ("user", shown.user_label(name)),
         };
-        let labels = [("limit", used.limit.name()), (kind, &name)];
-        out.add("rivermark_limit", &labels, used.max);
-        out.add("rivermark_limit_usage_ratio", &labels, used.ratio());
+        if reported.len() < LIMITS_MAX && reported.insert((used.limit.name(), kind, name.clone())) {
+            let labels = [("limit", used.limit.name()), (kind, &name)];
+            out.add("rivermark_limit", &labels, used.max);
+            out.add("rivermark_limit_usage_ratio", &labels, used.ratio());
+        }
+    }
+}
+
+fn refusals(node: &Node, shown: &ShownNames<'_>, out: &mut Exposition) {
+    for (cause, by_user) in node.telemetry.refusals.totals() {
+        let mut sums = BTreeMap::<String, u64>::new();
+        for (user, count) in by_user {
+            *sums.entry(shown.user_label(&user)).or_default() += count;
+        }
+        for (user, count) in sums {
+            out.add("rivermark_refusals_total", &[("cause", cause.name()), ("user", &user)], count);
+        }
     }
 }
 
@@ -50,12 +71,12 @@ fn databases(node: &Node, led: &BTreeSet<ShardId>, out: &mut Exposition) {
     }
 }
 
-fn users(node: &Node, out: &mut Exposition) {
+fn users(node: &Node, shown: &ShownNames<'_>, out: &mut Exposition) {
     let mut sums = BTreeMap::<String, [u64; 5]>::new();
     for (index, user) in
         of_users(&node.access.accounts(), &node.clients, &node.telemetry.refusals).iter().enumerate()
     {
-        let name = if index < USERS_MAX { label(&user.name) } else { String::new() };
+        let name = if index < USERS_MAX { shown.user_label(&user.name) } else { String::new() };
         let figures =
             [user.connections, user.subscriptions, user.commands, user.written_bytes, user.script_micros];
         for (sum, figure) in sums.entry(name).or_default().iter_mut().zip(figures) {

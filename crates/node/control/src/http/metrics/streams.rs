@@ -5,13 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rivermark_cluster::users::DEFAULT_USER;
-use rivermark_config::Config;
 use rivermark_inspect::{BacklogState, DeadLetterCount, GroupRow, Mismatch, StreamRow, Table, Text, Totals};
-use rivermark_output::printable;
 use rivermark_types::ShardId;
-use rivermark_types::glob::glob_matches;
 
 use super::exposition::{Exposition, timestamp};
+use super::names::{ShownNames, label};
 use crate::inspect::ClusterQuery;
 use crate::node::Node;
 
@@ -58,11 +56,11 @@ pub fn add(
     tables: &BTreeMap<ShardId, Arc<Table>>,
     led: &BTreeSet<ShardId>,
     letters: &DeadLetterCounts,
-    config: &Config,
+    shown: &ShownNames<'_>,
+    rows_max: usize,
     out: &mut Exposition,
 ) -> Rows {
-    let patterns: Vec<&[u8]> = config.metrics_streams.0.iter().map(String::as_bytes).collect();
-    let mut rows = Rows { remaining: config.metrics_rows_max, left_out: 0 };
+    let mut rows = Rows { remaining: rows_max, left_out: 0 };
     let stored = |row: &GroupRow| letters.get(&(row.db, row.stream.clone(), row.group.clone())).copied();
     for (shard, table) in tables {
         let is_led = led.contains(shard);
@@ -71,12 +69,12 @@ pub fn add(
             let sum = queues.try_fold(DeadLetterCount::default(), |sum, row| Some(sum.and(stored(row)?)));
             totals(*shard, table.totals(), sum, out);
         }
-        if patterns.is_empty() {
+        if !shown.has_any_key() {
             continue;
         }
         for stats in table.streams() {
             let name = stats.key().name();
-            if !patterns.iter().any(|pattern| glob_matches(pattern, name)) {
+            if !shown.has_key(name) {
                 continue;
             }
             if rows.admit(name.len(), is_led) {
@@ -199,29 +197,9 @@ fn group(row: &GroupRow, letters: Option<DeadLetterCount>, out: &mut Exposition)
     }
 }
 
-/// A label must be UTF-8, and two names must never share one. So a name that only looks escaped is escaped too.
-pub fn label(name: &[u8]) -> String {
-    let text = printable(name);
-    if text.as_bytes() == name && !text.contains("\\x") {
-        return text;
-    }
-    let escape = |byte: &u8| match byte {
-        b' '..=b'~' if *byte != b'\\' => char::from(*byte).to_string(),
-        _ => format!("\\x{byte:02x}"),
-    };
-    name.iter().map(escape).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn different_names_get_different_labels() {
-        assert_eq!(label(r"App\Größe 1".as_bytes()), r"App\Größe 1");
-        assert_eq!(label(b"a\xff\n"), r"a\xff\x0a");
-        assert_eq!(label(br"a\xff\x0a"), r"a\x5cxff\x5cx0a");
-    }
 
     #[test]
     fn the_choice_of_rows_does_not_depend_on_who_leads() {

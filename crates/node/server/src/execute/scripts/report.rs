@@ -25,7 +25,7 @@ pub fn take<'a>(node: &Node, client: &Client, outcomes: impl IntoIterator<Item =
         match outcome {
             Outcome::Script(script) => record(node, client, &std::mem::take(&mut script.report)),
             Outcome::Rejected(Rejection::ScriptUsesOtherShard(keys)) => {
-                crossslot(Some([keys.0.name(), keys.1.name()]));
+                crossslot(Some([&keys.0, &keys.1]));
             }
             Outcome::Rejected(Rejection::ScriptCrossesShards { .. }) => crossslot(None),
             Outcome::Rejected(rejection) if let Some(took) = time_until_abort(node, rejection) => {
