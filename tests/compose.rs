@@ -3,6 +3,7 @@
 mod page;
 mod prometheus;
 mod recipes;
+mod start;
 
 use rivermark_tests::Connection;
 

@@ -5,6 +5,7 @@ mod cluster;
 mod compat;
 mod compose;
 mod import;
+mod other_users;
 mod redis_rs;
 mod sizing;
 mod tidy;

@@ -25,6 +25,7 @@ use clap::Parser;
 use rivermark_chaos::{BrokerVerdict, Leaders, Record, Report, RunSummary, poll_leaders};
 use rivermark_oracle::observation::Healed;
 use rivermark_oracle::{Observation, check};
+use rivermark_tests::compose::SHARDS;
 use rivermark_workload::{Client, Recorder, drain};
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +34,6 @@ use crate::cluster::{Containers, KINDS};
 use crate::nemesis::Nemesis;
 
 const NODES: u16 = 3;
-const SHARDS: u16 = 3;
 /// How long clients keep running after the last repair, to show that every command gets a reply again.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(5);
 /// Commands may still arrive this long after their client has given up.

@@ -1,6 +1,7 @@
 # Three nodes that hold replicas, and a router that holds none. In the root of the repository:
 #
 #   docker compose up -d --wait                      RESP on 6379, 6380, 6381 and (router) 6390; the console on 8379
+#   RIVERMARK_SHARDS=3 docker compose up -d --wait   the same with three shards, if the cluster is new
 #   docker compose up -d node-4                      a spare node, which `rivermark cluster add-node` adds
 #   docker compose up -d archive                     a continuous archive, in the volume `archive`
 #   docker compose run --rm chaos                    a chaos run on a cluster of its own
@@ -16,7 +17,7 @@ x-image: &image
 x-environment: &environment
   # The secret with which nodes authenticate to each other. The service `secret` generates it.
   RIVERMARK_CLUSTER_SECRET_FILE: /secret/cluster-secret
-  # The number of shards at the first start, if it is set. Later, use `rivermark cluster reshard`.
+  # The number of shards at the first start; one if it is not set. Later, use `rivermark cluster reshard`.
   RIVERMARK_SHARDS:
   # `cluster` lets BullMQ find its workers on all nodes.
   RIVERMARK_CLIENT_LIST_SCOPE:

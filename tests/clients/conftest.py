@@ -30,15 +30,15 @@ HELD = []
 """Sockets at 127.0.0.2, where no node listens. They keep other tests from the same ports (tests/harness/ports.rs)."""
 
 
-def free_base_port(nodes=NODES):
-    """A base port for which the RESP, HTTP and RPC ports of all nodes are free."""
+def free_base_port(nodes=NODES, others=()):
+    """A base port for which the RESP, HTTP and RPC ports of all nodes are free, also those at the `others` distances."""
     for _ in range(200):
         # Even the RPC ports are below the range from which the kernel takes ports for outgoing connections.
         # All are above those of tests/released.
         base = random.randint(17000, 22000)
         held = []
         try:
-            for port in (base + node + offset for node in range(nodes) for offset in (0, 1000, 2000, 10000)):
+            for port in (base + node + offset for node in (*range(nodes), *others) for offset in (0, 1000, 2000, 10000)):
                 held.append(socket.create_server(("127.0.0.2", port)))
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
@@ -77,9 +77,10 @@ def wait_until(condition):
 
 
 class Cluster:
-    """`rivermark dev` and its nodes. Node numbers run from 0, like the ports."""
+    """`rivermark dev` and its nodes, with three shards unless the flags differ. Node numbers run from 0, like the ports."""
 
     def __init__(self, data_dir, flags=(), base=None, nodes=NODES):
+        flags = flags if "--shards" in flags else ("--shards", "3", *flags)
         self.data_dir = pathlib.Path(data_dir)
         self.base = base or free_base_port(nodes)
         self.ports = [self.base + node for node in range(nodes)]

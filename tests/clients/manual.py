@@ -16,6 +16,8 @@ DEFAULT_PORT = 6379
 ENTRY_ID = r"\b\d{13}-\d+\b"
 # The client, TLS, HTTP and RPC ports of a node.
 PORT_OFFSETS = (0, 1000, 2000, 10000)
+# The distance from the first node's ports to those of the router of `dev`.
+ROUTER_OFFSET = 11
 
 
 def blocks(page: str, *languages: str) -> list[tuple[str, str]]:
@@ -41,7 +43,7 @@ class Terminal:
     """A shell in an empty directory. Whatever it starts in the background ends with `close`."""
 
     def __init__(self, directory: Path) -> None:
-        self.directory, self.base = directory, free_base_port()
+        self.directory, self.base = directory, free_base_port(others=[ROUTER_OFFSET])
         self.jobs: list[subprocess.Popen[bytes]] = []
         programs = directory / "bin"
         programs.mkdir()
@@ -54,6 +56,7 @@ class Terminal:
     def localize(self, text: str) -> str:
         """Replaces the default ports of three nodes, also where a command leaves them out."""
         text = text.replace("cargo run --release --", "rivermark").replace("cargo dev", "rivermark dev")
+        text = text.replace("target/debug/rivermark", "rivermark")
         text = re.sub(r"\brivermark (dev|chaos)\b", rf"\g<0> --port {DEFAULT_PORT}", text)
         # Without --no-raw, replies look different in a pipe than in a terminal. A later -p or --raw takes precedence.
         text = text.replace("redis-cli ", f"redis-cli --no-raw -p {DEFAULT_PORT} ")

@@ -101,7 +101,7 @@ class StrictStore(http.server.BaseHTTPRequestHandler):
 def node_with(mib: int, directory: Path, port: int, *flags: str) -> Iterator[list[str]]:
     """Yields the command that backs it up."""
     addresses = [f"--rpc-address=127.0.0.1:{port + 10000}", f"--http-address=127.0.0.1:{port + 2000}"]
-    command = [BINARY, "server", f"--data-dir={directory}/data", f"--port={port}", "--log-level=error"]
+    command = [BINARY, "server", f"--data-dir={directory}/data", f"--port={port}", "--shards=3", "--log-level=error"]
     at = f"--address=127.0.0.1:{port + 2000}"
     with subprocess.Popen([*command, *addresses, *flags]) as node:
         try:

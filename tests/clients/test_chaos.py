@@ -62,7 +62,7 @@ def control(port: int, *arguments: object) -> None:
 
 @contextmanager
 def in_background(port: int, *arguments: object, binary: str = BINARY, **options: object) -> Iterator[subprocess.Popen]:
-    command = [binary, "chaos", "--port", str(port), "--faults", "none", *map(str, arguments)]
+    command = [binary, "chaos", "--port", str(port), "--shards", "3", "--faults", "none", *map(str, arguments)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, **options) as run:
         try:
             assert any(line == "chaos: ready\n" for line in run.stdout)
@@ -130,7 +130,9 @@ def test_each_mistake_of_a_worker_is_found_with_its_fix(
     common += ["--payload", '{"order_id": {n}, "item": "green tea"}', "--junit", tmp_path / "junit.xml"]
     settle = [] if "--settle" in flags else ["--settle", "4s"]
     # `timeout` moves the worker into another process group.
-    result = chaos(port, *common, *settle, "--program", f"worker=timeout 90 {worker} || exit 1", *flags.split())
+    result = chaos(
+        port, "--shards", 3, *common, *settle, "--program", f"worker=timeout 90 {worker} || exit 1", *flags.split()
+    )
     assert result.returncode == (1 if kind else 0), result.stdout + result.stderr
     failed = ET.parse(tmp_path / "junit.xml").iterfind(".//testcase[failure]")
     fixes = {case.get("name"): case.findtext("failure", "") for case in failed}
@@ -142,7 +144,7 @@ def test_workers_recover_after_a_finite_producer_has_exited(port: int) -> None:
     examples = ROOT / "docs/examples/python"
     worker = shlex.join([sys.executable, str(examples / "worker.py")])
     flags = ["--faults", "lost-reply", "--duration", "60s", "--unique", "order_id", "--program", f"worker={worker}"]
-    result = chaos(port, *flags, "--", sys.executable, examples / "producer.py", 80)
+    result = chaos(port, "--shards", 3, *flags, "--", sys.executable, examples / "producer.py", 80)
     assert result.returncode == 0 and "wrote 80 entries" in result.stdout, result.stdout + result.stderr
 
 
@@ -172,7 +174,7 @@ def test_crossslot_is_a_finding_unless_there_is_one_shard(port: int, shards: int
 @pytest.mark.parametrize(("recovers", "status"), [(False, 1), (True, 0)])
 @pytest.mark.long
 def test_jobs_that_a_lost_reply_strands_in_a_list_are_found(port: int, recovers: bool, status: int) -> None:
-    flags = ["--faults", "lost-reply", "--duration", "5s", "--settle", "3s"]
+    flags = ["--shards", 3, "--faults", "lost-reply", "--duration", "5s", "--settle", "3s"]
     result = chaos(port, *flags, "--", sys.executable, "-c", LIST_WORKER.replace("RECOVERS", str(recovers)))
     assert result.returncode == status, result.stdout + result.stderr
     assert ("stranded" in result.stdout and "LMOVE <worker's list> <queue>" in result.stdout) != recovers, result.stdout

@@ -69,7 +69,7 @@ def test_chaos_finds_one_invoice_for_each_order(tmp_path: Path) -> None:
     """The two workers claim after a millisecond, so they often have the same order."""
     # Faults that are named come once each, however short the run. `partition` includes the one-way kind.
     faults = ",".join(sorted(DEFAULT_FAULTS - {"one-way-partition"}))
-    command = ["rivermark", "chaos", "--duration", "1s", "--faults", faults]
+    command = ["rivermark", "chaos", "--shards", "3", "--duration", "1s", "--faults", faults]
     command += ["--feed", "orders", "--unique", "order_id", "--results", "{orders}:invoices:order_id"]
     command += ["--json", str(tmp_path / "report.json")]
     for name in ("one", "two"):

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 import redis
-from conftest import NODES, PATIENT, ROOT, free_base_port, program_path, wait_until
-from manual import PORT_OFFSETS, Terminal, blocks, follow
+from conftest import NODES, PATIENT, ROOT, program_path, wait_until
+from manual import PORT_OFFSETS, ROUTER_OFFSET, Terminal, blocks, follow
 
 PAGE = "docs/getting-started/job-queues.md"
 ROUTER_PORT = 6390
@@ -30,7 +30,7 @@ class Reader:
     """Follows the page with free ports. Each library's `jobs.py` is in a directory of its own."""
 
     def __init__(self, terminal: Terminal) -> None:
-        self.terminal, self.router = terminal, free_base_port(1)
+        self.terminal, self.router = terminal, terminal.base + ROUTER_OFFSET
         # A slow election must not become an error.
         terminal.environment["RIVERMARK_RETRY_MS_MAX"] = "50000"
 
@@ -89,8 +89,7 @@ def replace_once(pattern: str, replacement: str, program: str) -> str:
 
 
 def test_every_job_runs_once_although_the_leader_is_killed(reader: Reader) -> None:
-    reader.follow("Start a cluster with one shard")
-    reader.follow("Start a router")
+    reader.follow("Start a cluster")
     add, count, status = reader.blocks("Kill the leader", "console")
     listing = f"rivermark queues --address 127.0.0.1:{reader.router + 2000}"
     terminals = {library: reader.save(library, reader.program(library)) for library in QUEUES}
@@ -118,7 +117,7 @@ def test_every_job_runs_once_although_the_leader_is_killed(reader: Reader) -> No
 def test_the_import_copies_the_waiting_jobs(reader: Reader) -> None:
     old, new = reader.router, reader.terminal.base
     _, output = reader.terminal.start(f"exec {program_path('redis-server')} --port {old} --bind 127.0.0.1 --save ''")
-    reader.follow("Start a cluster with one shard")
+    reader.terminal.start_cluster("rivermark dev")
     wait_until(lambda: "Ready to accept" in output.read_text())
     for library in QUEUES:
         follow(reader.save(library, reader.program(library)), reader.blocks("Kill the leader", "console")[0], {}, ())
@@ -131,7 +130,7 @@ def test_the_import_copies_the_waiting_jobs(reader: Reader) -> None:
 
 
 def test_celery_follows_the_leader_through_sentinel(reader: Reader) -> None:
-    reader.follow("Start a cluster with one shard")
+    reader.terminal.start_cluster("rivermark dev")
     [sentinel] = reader.blocks("Sentinel instead of a router", "python")
     terminal = reader.save("Celery", replace_once(r"^url = .*\napp = .*\n", sentinel, reader.program("Celery")))
     # Without a router, the page's script can ask any node.

@@ -22,7 +22,7 @@ def test_no_new_job_overwrites_a_restored_one(tmp_path: Path) -> None:
     ran.touch()
     with ExitStack() as stack:
         terminal = stack.enter_context(closing(Terminal(tmp_path)))
-        terminal.start_cluster("rivermark dev --shards 1")
+        terminal.start_cluster("rivermark dev")
         program = [sys.executable, PROGRAM, "bullmq", terminal.localize("redis://127.0.0.1:6379/0")]
 
         def add(first: int, end: int) -> None:
@@ -56,7 +56,7 @@ def test_a_join_runs_each_job_of_celery_and_rq_once(tmp_path: Path) -> None:
     ran.touch()
     with ExitStack() as stack:
         terminal = stack.enter_context(closing(Terminal(tmp_path)))
-        terminal.start_cluster("rivermark dev --shards 1")
+        terminal.start_cluster("rivermark dev")
         url = terminal.localize("redis://127.0.0.1:6379/0")
 
         def add(library: str, first: int, end: int, delay: int = 0) -> None:

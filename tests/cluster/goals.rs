@@ -107,6 +107,28 @@ fn a_cluster_grows_and_shrinks_under_load_and_survives_the_loss_of_a_zone() {
 }
 
 #[test]
+fn scale_splits_an_only_shard_only_if_it_is_given_a_number() {
+    let mut cluster = Cluster::start(3, 1);
+    cluster.start_node(4);
+    let shards = |it: &Cluster| it.status(0)["shards"].as_array().expect("shards").len() - 1;
+    let has_hint = |it: &Cluster| it.status(0)["hints"].to_string().contains("`rivermark cluster reshard 4`");
+    let printed = expect_success(&cluster.operate(&["scale", "--nodes", "4"]));
+    assert!(printed.contains("1 of the 4 nodes will store no streams"), "{printed}");
+    cluster.wait_until("a hint names the command", has_hint);
+    assert_eq!(shards(&cluster), 1);
+
+    for (flags, expected) in [(&["--shards=2"][..], 2), (&["--keep-shards"], 2), (&[], 4)] {
+        let printed = expect_success(&cluster.operate(&[&["scale", "--nodes=4"], flags].concat()));
+        assert_eq!(
+            (shards(&cluster), printed.contains("store no")),
+            (expected, false),
+            "{flags:?}: {printed}"
+        );
+    }
+    assert!(!has_hint(&cluster));
+}
+
+#[test]
 fn a_goal_outlives_its_command_and_all_nodes_and_moves_at_the_set_rate() {
     let mut cluster = start_with(1, |_| ("snapshot-log-mib", 1.into()));
     let mut connection = cluster.connect(0);

@@ -3,6 +3,7 @@
 //! Only these tests need the builds of the releases, so they are a step of their own.
 
 mod archive;
+mod defaults;
 mod explicit;
 mod older;
 mod standby;

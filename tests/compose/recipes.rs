@@ -20,8 +20,12 @@ fn the_lines_of_the_manual_do_what_it_says() {
     let mut page = Page::read(&compose);
     // `cargo xtask test` has made the image with this command, under another name.
     assert_eq!(page.take("xtask"), format!("cargo xtask image && {}", page.lines[0]));
+    page.run("RIVERMARK_SHARDS");
+    compose.wait_until_healthy(&SERVICES);
+    // This recreates the containers without the variable. The cluster keeps its three shards.
     page.run("compose up");
     compose.wait_until_healthy(&SERVICES);
+    wait_for_status(&compose, "there are three shards", |status| list(&status["shards"]).len() == 4);
     page.run("XADD");
     assert_eq!(length(&compose, 2, "orders"), 1);
 

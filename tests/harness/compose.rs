@@ -12,6 +12,8 @@ use crate::resp::Connection;
 /// The names of the Compose services.
 pub const SERVICES: [&str; 4] = ["node-1", "node-2", "node-3", "router"];
 
+/// The number of shards in a cluster that [`Compose::start`] creates.
+pub const SHARDS: u16 = 3;
 /// The index of the spare `node-4`, for [`Compose::port`].
 pub const SPARE: u16 = 4;
 /// How the variables for ports end, by the index of their service.
@@ -164,7 +166,7 @@ impl Compose {
             command.arg("--file").arg(file).envs(variables.iter().cloned());
         }
         self.set_environment(&mut command);
-        command.args(arguments).output().expect("Compose runs")
+        command.env("RIVERMARK_SHARDS", SHARDS.to_string()).args(arguments).output().expect("Compose runs")
     }
 }
 

@@ -21,6 +21,7 @@ if systemctl is-active rivermark; then fail "the package must not start a node: 
 systemctl start rivermark
 ready rivermark || fail "one node"
 redis-cli -e XADD orders '*' item 1
+rivermark cluster status | grep -qx 'stream shards: 1'
 # The node runs as the user rivermark, who may change the configuration, which no other user may read.
 redis-cli -e CONFIG SET slowlog-max-len 256
 redis-cli -e CONFIG REWRITE
@@ -34,10 +35,13 @@ for node in 1 2 3; do ready node-$node || fail "node $node"; done
 redis-cli -e -p 6379 XADD orders '*' item 1
 [ "$(redis-cli -e -p 6381 XLEN orders)" = 1 ]
 sh -c "$1" || fail "the README's example"
-redis-cli -e DEL signups
+redis-cli -e DEL signups orders payments
+rivermark cluster reshard 3
+redis-cli -e XADD orders '*' item 1
 
 # The nodes authenticate with the secret that the package generated, and so do commands that change the
 # cluster.
+rivermark cluster rebalance
 rivermark cluster rebalance | grep -q 'already balanced'
 rivermark doctor | tee /tmp/doctor
 if grep -q cluster-secret /tmp/doctor; then fail "the nodes have no secret"; fi
@@ -57,6 +61,15 @@ for node in 1 2 3; do ready node-$node || fail "node $node after the upgrade"; d
 if pids | grep -Fxf /tmp/before; then fail "the upgrade left a node running"; fi
 [ "$(redis-cli -e -p 6381 XLEN orders)" = 1 ]
 redis-cli -e -p 6379 CONFIG GET maxclients | grep -qx 5000
+rivermark cluster status | grep -qx 'stream shards: 3'
+
+# An upgrade stops no node that could not start again.
+pids >/tmp/before
+cp /etc/rivermark/node-1.toml /tmp/node-1.toml
+sed '/^cluster-secret/d; s/^rpc-address = "127.0.0.1/rpc-address = "0.0.0.0/' /tmp/node-1.toml >/etc/rivermark/node-1.toml
+dpkg --install /package.deb 2>&1 | grep 'add the secret under'
+pids | cmp /tmp/before || fail "the upgrade restarted a node with a configuration that it refuses"
+cat /tmp/node-1.toml >/etc/rivermark/node-1.toml
 
 # A node that dies is started again.
 systemctl kill --signal KILL rivermark@2

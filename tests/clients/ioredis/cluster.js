@@ -35,7 +35,7 @@ class Cluster {
     cluster.base = await freeBasePort();
     cluster.processes = [];
     const data = path.join(cluster.folder, 'data');
-    const dev = cluster.run(['dev', '--format', 'json', '--port', String(cluster.base), '--data-dir', data]);
+    const dev = cluster.run(['dev', '--shards', '3', '--format', 'json', '--port', String(cluster.base), '--data-dir', data]);
     let output = '';
     // One line, printed once every node is ready.
     await new Promise((resolve, reject) => {

@@ -674,12 +674,12 @@ impl Topology {
 /// Checks what an operator asks for, and records it in the topology.
 impl Topology {
     /// The change for `scale`. Without a number of shards, shards are only added, up to one for each node, and only if the
-    /// cluster's version allows.
+    /// cluster's version allows. An only shard is not split, because its clients may rely on having all keys in it.
     pub fn scale_change(&self, nodes: u64, shards: Option<u32>) -> GoalChange {
         let current = self.goal.shards.unwrap_or_else(|| self.shard_count());
         let added = u32::try_from(nodes)
             .ok()
-            .filter(|count| *count > current && self.version >= versions::RESHARDING);
+            .filter(|count| current > 1 && *count > current && self.version >= versions::RESHARDING);
         shards
             .or(added)
             .map_or(GoalChange::Scale(nodes), |shards| GoalChange::ScaleWithShards { nodes, shards })

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
+use rivermark_config::Config;
 use rivermark_input::{duration, list};
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,7 @@ Examples:
   rivermark chaos --unique order_id --report report.html -- python app.py
   rivermark chaos --program worker='python worker.py' --results invoices:order_id -- python producer.py
   rivermark chaos --feed orders --unique order_id --payload item=tea --program worker='python worker.py'
-  rivermark chaos --shards 1 --program worker='rq worker' -- python enqueue.py
+  rivermark chaos --program worker='rq worker' -- python enqueue.py
   rivermark chaos --faults none -- pytest
   rivermark chaos inject kill --node 2
   rivermark chaos heal
@@ -47,9 +48,9 @@ pub struct ChaosArguments {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(3..=9))]
     pub(crate) nodes: u16,
-    /// Number of shards; most job queues need 1 [default: the number of nodes]
+    /// Number of shards [default: 1 for your programs, and the number of nodes under the built-in load]
     #[arg(long, value_parser = value_parser!(u32).range(1..=64))]
-    pub(crate) shards: Option<u32>,
+    shards: Option<u32>,
     /// Port of node 1; the other nodes use the next ports. Each also uses its port +2000 and +10000
     #[arg(long, global = true, env = PORT_VARIABLE, default_value_t = 6379)]
     #[arg(value_parser = value_parser!(u16).range(1..=55_000))]
@@ -212,6 +213,12 @@ impl ChaosArguments {
         self.duration.or((!self.faults().is_empty()).then_some(Duration::from_secs(60)))
     }
 
+    /// Under the built-in load, every node leads a shard. A user's program gets the cluster that it would get in production.
+    pub(crate) fn shards(&self) -> u32 {
+        let default = if self.has_own_load() { self.nodes.into() } else { Config::default().shards };
+        self.shards.unwrap_or(default)
+    }
+
     pub(crate) fn has_own_load(&self) -> bool {
         self.program.is_empty() && self.named_programs.is_empty() && !self.no_load
     }
@@ -220,6 +227,24 @@ impl ChaosArguments {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_built_in_load_gets_a_shard_for_each_node() {
+        for (line, shards) in [
+            ("", 3),
+            ("--nodes 5", 5),
+            ("-- python app.py", 1),
+            ("--program worker=rq", 1),
+            ("--no-load", 1),
+            ("--shards 2 -- python app.py", 2),
+        ] {
+            let command = ChaosArguments::augment_args(clap::Command::new("chaos"));
+            let matches = command.get_matches_from(["chaos"].into_iter().chain(line.split_whitespace()));
+            let arguments =
+                <ChaosArguments as clap::FromArgMatches>::from_arg_matches(&matches).expect("valid");
+            assert_eq!(arguments.shards(), shards, "{line}");
+        }
+    }
 
     #[test]
     fn fault_lists_are_read_as_people_type_them() {

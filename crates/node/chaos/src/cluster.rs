@@ -73,8 +73,7 @@ impl Cluster {
         let public = |id: u16| PublicAddresses { bind, port: arguments.port + id - 1 };
         let shared_config = Config {
             initial_nodes: ids.clone().map(|id| public(id).advertised(id)).collect(),
-            // By default, every node leads a shard.
-            shards: arguments.shards.unwrap_or(arguments.nodes.into()),
+            shards: arguments.shards(),
             replication: REPLICATION,
             // The console's changes would not pass the proxies.
             console: ConsoleMode::ReadOnly,

@@ -255,10 +255,12 @@ pub struct DevArguments {
     /// Address on which clients and the console are served. Beyond loopback, anyone may connect unless RIVERMARK_REQUIREPASS is set
     #[arg(long, value_name = "IP", default_value = "127.0.0.1", env = "RIVERMARK_DEV_BIND")]
     pub bind: std::net::IpAddr,
-    /// Number of shards; most job queues need 1. Another number than last time reshards the cluster
-    /// [default: 3 in a new cluster]
+    /// Number of shards. Another number than last time reshards the cluster [default: 1 in a new cluster]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub shards: Option<u32>,
+    /// Also start a router, on port+11. It holds no data, and keeps its clients connected when a node dies
+    #[arg(long)]
+    pub router: bool,
     /// Data directory, with a subdirectory for each node
     #[arg(long, value_name = "DIR", default_value = "rivermark-data", env = "RIVERMARK_DEV_DATA_DIR")]
     pub data_dir: PathBuf,

@@ -18,7 +18,7 @@ use anyhow::{Context, bail};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rivermark_config::local::{self, HTTP_PORT_OFFSET, RPC_PORT_OFFSET, SHUTDOWN_MS_MAX};
-use rivermark_config::{Config, InitialNode};
+use rivermark_config::{ClientListScope, Config, InitialNode, Role};
 use rivermark_dial::http::http_get;
 use rivermark_input::ConnectionArguments;
 use rivermark_output::{say, say_err};
@@ -26,9 +26,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::access::{Access, PASSWORD_VARIABLE, advertised_host};
+use self::access::{Access, advertised_host, password_variables};
 use self::certificates::{Certificates, Pair};
-use self::directory::{DataDirectory, SECRET};
+use self::directory::{DataDirectory, ROUTER, SECRET};
 use self::report::{NodeReport, Report, TlsReport};
 use crate::args::DevArguments;
 use crate::table::ReportFormat;
@@ -38,9 +38,13 @@ const KILL_AFTER: Duration = Duration::from_secs(5);
 const READY_POLL: Duration = Duration::from_millis(50);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const REPLICATION_MAX: u32 = 3;
+/// The router has the id and the port of the one in the Compose file, unless a node has them.
+const ROUTER_ID: u64 = 100;
+const ROUTER_PORT_OFFSET: u16 = 11;
 
 struct Node {
     id: u64,
+    role: Role,
     bind: IpAddr,
     port: u16,
     data_dir: PathBuf,
@@ -219,7 +223,8 @@ impl Cluster {
             let Pair { certificate, key } = certificates.client();
             TlsReport { authority: certificates.authority(), certificate, key }
         });
-        Report { nodes: self.running.iter().map(row).collect(), shards, tls }
+        let rows = |role| self.running.iter().filter(move |running| running.node.role == role).map(row);
+        Report { nodes: rows(Role::Replica).collect(), router: rows(Role::Router).next(), shards, tls }
     }
 }
 
@@ -234,20 +239,25 @@ fn is_own_child(pid: u32) -> bool {
         .is_some_and(|parent| parent == std::process::id())
 }
 
+/// The nodes, and then the router.
 fn plan(arguments: &DevArguments, data_dir: &Path) -> Vec<Node> {
-    (0..arguments.nodes)
-        .map(|index| {
-            let id = u64::from(index) + 1;
-            Node {
-                id,
-                bind: arguments.bind,
-                port: arguments.port + index,
-                data_dir: data_dir.join(format!("node-{id}")),
-                config: data_dir.join(format!("node-{id}.toml")),
-                log: data_dir.join(format!("node-{id}.log")),
-            }
-        })
-        .collect()
+    let node = |id, role, port_offset: u16, name: &str| Node {
+        id,
+        role,
+        bind: arguments.bind,
+        port: arguments.port + port_offset,
+        data_dir: data_dir.join(name),
+        config: data_dir.join(format!("{name}.toml")),
+        log: data_dir.join(format!("{name}.log")),
+    };
+    let count = arguments.nodes;
+    let mut nodes: Vec<Node> =
+        (1..=count).map(|id| node(id.into(), Role::Replica, id - 1, &format!("node-{id}"))).collect();
+    if arguments.router {
+        let id = ROUTER_ID.max(u64::from(count) + 1);
+        nodes.push(node(id, Role::Router, ROUTER_PORT_OFFSET.max(count), ROUTER));
+    }
+    nodes
 }
 
 fn check_ports(nodes: &[Node], tls: bool, is_new: bool) -> anyhow::Result<()> {
@@ -290,6 +300,7 @@ fn configure(
 ) -> Config {
     let initial_nodes = nodes
         .iter()
+        .filter(|node| node.role == Role::Replica)
         .map(|node| InitialNode {
             id: node.id,
             rpc_address: node.address(RPC_PORT_OFFSET),
@@ -300,6 +311,7 @@ fn configure(
         .collect();
     let mut config = Config {
         node_id: node.id,
+        role: node.role,
         data_dir: node.data_dir.clone(),
         bind: node.bind,
         port: node.port,
@@ -314,8 +326,14 @@ fn configure(
         log_level: arguments.log_level.clone(),
         ..Access::of(node.bind).defaults()
     };
+    let is_router = node.role == Role::Router;
+    if is_router {
+        // BullMQ then finds the workers behind other routers too.
+        config.client_list_scope = ClientListScope::Cluster;
+    }
     if let Some(certificates) = certificates {
-        let Pair { certificate, key } = certificates.node(node.id);
+        // All certificates are issued for the same address.
+        let Pair { certificate, key } = certificates.node(if is_router { 1 } else { node.id });
         config.tls_port = node.port + TLS_PORT_OFFSET;
         config.tls_cert_file = certificate;
         config.tls_key_file = key;
@@ -327,8 +345,7 @@ fn configure(
 
 fn spawn(node: &Node) -> anyhow::Result<Child> {
     let mut command = Command::from(local::server(&node.config, &node.log)?);
-    let password = std::env::var_os(PASSWORD_VARIABLE).filter(|_| Access::of(node.bind) == Access::Password);
-    command.envs(password.map(|password| (PASSWORD_VARIABLE, password))).kill_on_drop(true);
+    command.envs(password_variables()).kill_on_drop(true);
     command.spawn().with_context(|| format!("cannot start node {}", node.id))
 }
 

@@ -128,11 +128,11 @@ impl Operation {
         let topology = self.operator.topology().await?;
         let mut requester = Requester { operator: &self.operator, topology, is_forced, requests: Vec::new() };
         let (change, replication) =
-            if let OperateArguments::Scale { nodes, shards, replication, .. } = arguments {
+            if let OperateArguments::Scale { nodes, shards, keep_shards, replication, .. } = arguments {
                 // A chart passes the current number before every upgrade, which must not be completed by that.
                 let replication =
                     replication.filter(|wanted| *wanted as usize != requester.topology.replication());
-                (requester.add_scale((*nodes).into(), *shards, replication).await?, replication)
+                (requester.add_scale((*nodes).into(), *shards, *keep_shards, replication).await?, replication)
             } else {
                 requester.add(change).await?;
                 (change, None)

@@ -136,8 +136,9 @@ settings! {
     /// protects a cluster whose initial nodes have all lost their disks while the others are starting.
     "discovery-name" discovery_name: String = String::new(), flag("HOST:PORT");
     /// The number of stream shards in a new cluster.
-    /// Have 1 or one per node. An existing cluster ignores it: use `rivermark cluster reshard`.
-    "shards" shards: u32 = 3, min(1), flag("N");
+    /// One shard behaves like one Redis, and several have the rules of Redis Cluster. An existing cluster ignores it: use
+    /// `rivermark cluster reshard`.
+    "shards" shards: u32 = 1, min(1), flag("N");
     /// The number of replicas of each shard in a new cluster.
     /// Three replicas survive the loss of one node, and five the loss of two. An existing cluster ignores it: use
     /// `rivermark cluster set-replication`.

@@ -92,12 +92,16 @@ fn quiet(command: &mut Command) -> &mut Command {
     command.stdout(Stdio::null())
 }
 
-/// The commands of the README's example, as a shell script that fails unless the last of them returns the entry.
-fn readme_example() -> Result<String> {
-    let readme = std::fs::read_to_string(root().join("README.md"))?;
-    let commands: Vec<&str> = readme.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
+/// The commands of the README's example that call one of these programs, as a shell script that fails unless one returns the entry.
+fn readme_example(programs: &[&str]) -> Result<String> {
+    let readme = std::fs::read_to_string(root().join("README.md"))?.replace("target/debug/", "");
+    let mut commands: Vec<&str> = readme.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
+    commands.retain(|command| programs.iter().any(|program| command.starts_with(program)));
     ensure!(!commands.is_empty(), "the README has no example whose lines begin with `$ `");
-    Ok(format!("({}) | tee /tmp/replies >&2; test \"$(tail -n 1 /tmp/replies)\" = ann", commands.join("; ")))
+    Ok(format!(
+        "({}) >/tmp/replies; ran=$?; cat /tmp/replies >&2; test $ran = 0 && grep -qx ann /tmp/replies",
+        commands.join(" && ")
+    ))
 }
 
 /// The output of a command that runs in this network.
@@ -130,7 +134,13 @@ pub fn debian(file: &Path, debian: &DebianImage) -> Result<PathBuf> {
         ],
     )?;
     // The output matters only if the script fails.
-    output_of(Command::new("docker").args(["exec", &machine.0, "sh", "/trial.sh", &readme_example()?]))?;
+    output_of(Command::new("docker").args([
+        "exec",
+        &machine.0,
+        "sh",
+        "/trial.sh",
+        &readme_example(&["redis-cli", "rivermark"])?,
+    ]))?;
     Ok(file.to_owned())
 }
 
@@ -168,7 +178,7 @@ fn run_readme_example(cluster: &Container, program: &str, client: &DebianImage) 
         cluster.run(&[program, "health", "--wait-seconds", "60", "--address", address])?;
     }
     let network = format!("container:{}", cluster.0);
-    run_client(client, &network, &["sh", "-c", &readme_example()?])?;
+    run_client(client, &network, &["sh", "-c", &readme_example(&["redis-cli"])?])?;
     let entries =
         run_client(client, &network, &["redis-cli", "-e", "-p", "6381", "XRANGE", "signups", "-", "+"])?;
     ensure!(

@@ -19,8 +19,19 @@ const TESTS_AT_ONCE: &str = "2";
 /// The same for tests that hardly compute, because they wait for the rounds of an import.
 const WAITING_TESTS_AT_ONCE: &str = "4";
 /// The modules of `tests/extended.rs` that are steps. A test belongs to the first that contains it.
-const MODULES: [&str; 9] =
-    ["cluster::upgrade", "cluster", "backup", "compat", "compose", "import", "redis_rs", "sizing", "tidy"];
+const MODULES: [&str; 11] = [
+    "cluster::upgrade",
+    "cluster",
+    "backup",
+    "compat",
+    "compose::start",
+    "compose",
+    "import",
+    "other_users",
+    "redis_rs",
+    "sizing",
+    "tidy",
+];
 /// Stands for [`long::TESTS`] where a module is expected.
 const LONG: &str = "long";
 const SERVERS: [Tool; 3] = [REDIS, NEWEST_REDIS, VALKEY];
@@ -136,6 +147,7 @@ fn clusters() -> Vec<Definition> {
             .needs(&[OPENSSL])
             .provided(releases::require),
         module("backup", "backup", TESTS_AT_ONCE).needs(&[SEAWEEDFS]).provided(releases::require),
+        module("other users", "other_users", "1").provided(require_root),
         module("sizing", "sizing", "2").needs(&[E2FSPROGS]).provided(require_root),
         module("differential", "compat", "1").needs(&SERVERS).with(in_memory),
         black_box("clients redis-py", |_| suites::command(&binary())).with(|command| command.arg("--quick")),
@@ -176,7 +188,7 @@ fn browser(name: &str, markers: &'static str) -> Definition {
 fn require_root() -> Result<()> {
     ensure!(
         rustix::process::geteuid().is_root(),
-        "run it as root, because it creates control groups and mounts file systems"
+        "run it as root, because it changes its user, creates control groups or mounts file systems"
     );
     Ok(())
 }
@@ -189,7 +201,9 @@ fn require_jdk() -> Result<()> {
 fn containers() -> Vec<Definition> {
     let steps = [
         black_box("packages", |_| xtask_with_binary(&["package", "--trial"])).needs(&DEBIAN_IMAGE),
-        black_box("compose image", |_| xtask_with_binary(&["image", "--tag", TEST_IMAGE])),
+        black_box("image for compose", |_| xtask_with_binary(&["image", "--tag", TEST_IMAGE])),
+        module("start of compose", "compose::start", "1")
+            .with(|command| command.env("RIVERMARK_IMAGE", TEST_IMAGE)),
         module("compose", "compose", "1")
             .needs(&[PROMETHEUS])
             .with(|command| command.env("RIVERMARK_IMAGE", TEST_IMAGE)),

@@ -15,12 +15,13 @@ pub const DEV_EXAMPLES: &str = "\
 Examples:
   rivermark dev          # RESP on 6379, 6380, 6381; data in ./rivermark-data
   rivermark dev --port 7000 --data-dir /tmp/try
-  rivermark dev --shards 1    # for Celery, RQ, BullMQ and other job queues
+  rivermark dev --router      # a job queue connects to port 6390
+  rivermark dev --shards 3    # three Raft groups, with the rules of Redis Cluster
   rivermark dev --nodes 5 --shards 8
   rivermark dev --tls    # prints the redis-cli line to use
 
 Node i (from 0) serves clients on port+i, other nodes on port+10000+i, HTTP on port+2000+i; \
-with --tls, clients on port+1000+i too. \
+with --tls, clients on port+1000+i too. The router counts as node 11, or else follows the last node. \
 If you restart it with the same data directory, the cluster resumes where it stopped. To see a failover, \
 kill one of the printed process ids: clients of the other nodes notice only a pause.";
 
@@ -71,7 +72,7 @@ Examples:
 pub const SCALE_EXAMPLES: &str = "\
 Examples:
   # Start nodes 4 to 6 before or after, with the same initial-nodes as the others.
-  rivermark cluster scale --nodes 6
+  rivermark cluster scale --nodes 6 --shards 6
   rivermark cluster scale --nodes 3 --replication 3
   rivermark cluster scale --nodes 3 --dry-run
   rivermark cluster scale --nodes 3 --shards 3 --wait-for removal";

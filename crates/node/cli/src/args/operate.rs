@@ -91,9 +91,12 @@ pub enum OperateArguments {
         /// Number of nodes
         #[arg(long, value_name = "N", value_parser = total(NODES_MAX))]
         nodes: u32,
-        /// Number of stream shards; without it, shards are only added, up to one for each node
+        /// Number of stream shards; without it, one shard stays one, and several grow to one for each node
         #[arg(long, value_name = "M", value_parser = total(SHARDS_MAX))]
         shards: Option<u32>,
+        /// Add no shards, however many the cluster has
+        #[arg(long, conflicts_with = "shards")]
+        keep_shards: bool,
         /// Number of replicas of each shard; without it, that stays as it is
         #[arg(long, value_name = "R", value_parser = total(SHARD_REPLICAS_MAX))]
         replication: Option<u32>,

@@ -1,11 +1,12 @@
 //! Who may reach the clients' port and the console of `rivermark dev`. The RPC ports always stay on loopback.
 
+use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use rivermark_config::{Config, List, Live};
 use rivermark_output::say_err;
 
-pub(super) const PASSWORD_VARIABLE: &str = "RIVERMARK_REQUIREPASS";
+const PASSWORD_VARIABLES: [&str; 2] = ["RIVERMARK_REQUIREPASS", "RIVERMARK_REQUIREPASS_FILE"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
@@ -20,8 +21,8 @@ pub(super) enum Access {
 impl Access {
     pub(super) fn of(bind: IpAddr) -> Self {
         match (bind.is_loopback(), has_password()) {
-            (true, _) => Self::Local,
-            (false, true) => Self::Password,
+            (_, true) => Self::Password,
+            (true, false) => Self::Local,
             (false, false) => Self::Open,
         }
     }
@@ -40,20 +41,23 @@ impl Access {
     /// With a password, protected mode stays on, so that a node that is restarted without the variable is not open.
     pub(super) fn defaults(self) -> Config {
         let is_open = self == Self::Open;
-        // `/metrics` needs no login.
-        let streams = if self == Self::Password { Vec::new() } else { vec!["*".to_owned()] };
         Config {
             protected_mode: Live::new(!is_open),
             console_open: is_open,
-            metrics_streams: List(streams),
+            metrics_streams_private: List(vec!["*".to_owned()]),
             ..Config::default()
         }
     }
 }
 
+/// The variables that give the nodes a password.
+pub(super) fn password_variables() -> impl Iterator<Item = (&'static str, OsString)> {
+    let given = PASSWORD_VARIABLES.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
+    given.filter(|(_, value)| !value.is_empty())
+}
+
 fn has_password() -> bool {
-    let is_set = |name| std::env::var_os(name).is_some_and(|given| !given.is_empty());
-    [PASSWORD_VARIABLE, "RIVERMARK_REQUIREPASS_FILE"].into_iter().any(is_set)
+    password_variables().next().is_some()
 }
 
 /// The host that nodes advertise to clients. For a wildcard it is loopback, where a container's ports are published.

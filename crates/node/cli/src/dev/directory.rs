@@ -5,6 +5,7 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use rivermark_config::Config;
 use serde::{Deserialize, Serialize};
 
 use crate::args::DevArguments;
@@ -13,7 +14,8 @@ use crate::secret;
 /// The file with the secret of the cluster.
 pub const SECRET: &str = "cluster-secret";
 const OPTIONS: &str = "dev.toml";
-const SHARDS_DEFAULT: u32 = 3;
+/// The name of the router's directory, configuration and log.
+pub const ROUTER: &str = "router";
 
 /// The options of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,8 +24,11 @@ struct ClusterOptions {
     /// Later starts must use the same nodes and port.
     nodes: u16,
     port: u16,
-    /// The number that was last given. `rivermark cluster reshard` may have changed the cluster's since.
+    /// The number that was last given, or else the default. `rivermark cluster reshard` may have changed the cluster's since.
     shards: u32,
+    /// Whether no start has had `--shards`.
+    #[serde(default)]
+    has_default_shards: bool,
 }
 
 pub struct DataDirectory {
@@ -49,8 +54,13 @@ impl DataDirectory {
         let is_running = matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
         let earlier_names = own_names(&path)?;
         let is_unused = !is_running && !earlier_names.iter().any(|name| name.starts_with("node-"));
-        let shards = arguments.shards.unwrap_or(SHARDS_DEFAULT);
-        let options = ClusterOptions { nodes: arguments.nodes, port: arguments.port, shards };
+        let shards = arguments.shards.unwrap_or(Config::default().shards);
+        let options = ClusterOptions {
+            nodes: arguments.nodes,
+            port: arguments.port,
+            shards,
+            has_default_shards: arguments.shards.is_none(),
+        };
         let mut directory = Self { path, is_unused, options, created, earlier_names, _lock: lock };
         directory.record()?;
         Ok(directory)
@@ -61,8 +71,13 @@ impl DataDirectory {
         self.options.shards
     }
 
+    /// The number that `--shards` had last.
+    pub fn given_shards(&self) -> Option<u32> {
+        (!self.options.has_default_shards).then_some(self.options.shards)
+    }
+
     pub fn set_shards(&mut self, shards: u32) -> anyhow::Result<()> {
-        self.options.shards = shards;
+        self.options = ClusterOptions { shards, has_default_shards: false, ..self.options };
         self.write_options()
     }
 
@@ -121,6 +136,9 @@ impl Drop for DataDirectory {
 fn own_names(path: &Path) -> std::io::Result<BTreeSet<String>> {
     let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names = names.collect::<std::io::Result<BTreeSet<_>>>()?;
-    names.retain(|name| name.starts_with("node-") || [SECRET, OPTIONS, "tls"].contains(&name.as_str()));
+    let is_of_router = |name: &str| name.split('.').next() == Some(ROUTER);
+    names.retain(|name| {
+        name.starts_with("node-") || is_of_router(name) || [SECRET, OPTIONS, "tls"].contains(&name.as_str())
+    });
     Ok(names)
 }

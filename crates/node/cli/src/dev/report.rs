@@ -10,6 +10,8 @@ use crate::table::{ReportFormat, Table};
 pub(super) struct Report {
     /// Ordered by id.
     pub(super) nodes: Vec<NodeReport>,
+    /// Only with `--router`.
+    pub(super) router: Option<NodeReport>,
     /// The number of shards that own keys. `None` if the cluster did not tell.
     pub(super) shards: Option<usize>,
     /// The files that clients need for TLS. Only with `--tls`.
@@ -54,9 +56,13 @@ impl Report {
                 let shards = match self.shards {
                     None => String::new(),
                     Some(1) => "\nshards: 1".to_owned(),
-                    Some(count) => format!("\nshards: {count} (most job queues need --shards 1)"),
+                    Some(count) => {
+                        format!("\nshards: {count} (job queues need `rivermark cluster reshard 1`)")
+                    }
                 };
-                Ok(format!("{}{shards}{}{tls}\nready", self.table(), console.unwrap_or_default()))
+                let router = self.router.as_ref().map(|it| format!("\nrouter: redis://{}", it.resp_address));
+                let addresses = router.unwrap_or_default() + &console.unwrap_or_default();
+                Ok(format!("{}{shards}{addresses}{tls}\nready", self.table()))
             }
             ReportFormat::Json => serde_json::to_string(self),
         }
@@ -74,7 +80,7 @@ impl Report {
     }
 
     fn table(&self) -> Table {
-        let rows = self.nodes.iter().map(|node| {
+        let rows = self.nodes.iter().chain(&self.router).map(|node| {
             [
                 node.id.to_string(),
                 node.pid.to_string(),
@@ -104,7 +110,7 @@ mod tests {
             config: format!("/data/node-{id}.toml").into(),
             log: format!("/data/node-{id}.log").into(),
         };
-        Report { nodes: (1..=3).map(node).collect(), shards: Some(3), tls: None }
+        Report { nodes: (1..=3).map(node).collect(), router: None, shards: Some(3), tls: None }
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub(super) async fn settle(
     directory: &mut DataDirectory,
     wanted: Option<u32>,
 ) -> Option<usize> {
-    let changed = wanted.filter(|wanted| *wanted != directory.shards());
+    let changed = wanted.filter(|wanted| Some(*wanted) != directory.given_shards());
     if let Some(count) = changed {
         say_err!("resharding the cluster for --shards {count}");
         if let Err(error) = reshard(&nodes[0], count).await.and_then(|()| directory.set_shards(count)) {

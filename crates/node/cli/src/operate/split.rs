@@ -31,15 +31,19 @@ impl Requester<'_> {
         &mut self,
         nodes: u64,
         shards: Option<u32>,
+        keeps_shards: bool,
         replication: Option<u32>,
     ) -> anyhow::Result<GoalChange> {
         let mut scale = GoalChange::Scale(nodes);
         for mut change in self.topology.in_order(Some(scale), replication) {
-            if change == scale {
+            if change == scale && !keeps_shards {
                 scale = self.scale(nodes, shards).await?;
                 change = scale;
             }
             self.add(change).await?;
+        }
+        if let Some(notice) = empty_nodes(&self.topology, nodes) {
+            say!("{notice}");
         }
         Ok(scale)
     }
@@ -73,6 +77,19 @@ impl Requester<'_> {
     }
 }
 
+/// Says so if the goal of a `scale` has fewer replicas of stream shards than nodes.
+fn empty_nodes(wanted: &Topology, nodes: u64) -> Option<String> {
+    let shards = wanted.goal().shards.unwrap_or_else(|| wanted.shard_count()) as usize;
+    let replicas = (shards + wanted.isolated_slots().len()) * wanted.replication();
+    let empty = nodes.saturating_sub(replicas as u64);
+    (empty > 0).then(|| {
+        format!(
+            "{empty} of the {nodes} nodes will store no streams or values, because there are too few shards. `rivermark cluster \
+             reshard {nodes}` spreads the data over all of them, with the rules of Redis Cluster"
+        )
+    })
+}
+
 fn describe(ColocatedKeys { node, age_ms, names: [one, other] }: &ColocatedKeys) -> String {
     let age = human::duration((*age_ms).max(1000));
     if one == other && one.bytes().all(|byte| byte.is_ascii_uppercase()) {
@@ -97,6 +114,10 @@ pub(super) mod tests {
 
     /// Three nodes and three shards.
     pub(in crate::operate) fn cluster() -> Topology {
+        with_shards(3)
+    }
+
+    fn with_shards(shards: u32) -> Topology {
         let version = rivermark_types::versions::PREVIOUS;
         let node = |id| Node {
             id: NodeId::new(id),
@@ -112,7 +133,7 @@ pub(super) mod tests {
         machine.apply(&Command::Bootstrap(Bootstrap {
             cluster_id: 1,
             nodes: nodes.into(),
-            shards: 3,
+            shards,
             replication: 3,
         }));
         machine.apply(&Command::RaiseVersion { version, supported_by });
@@ -132,6 +153,24 @@ pub(super) mod tests {
             let expected = expected
                 .map_or(GoalChange::Scale(nodes), |shards| GoalChange::ScaleWithShards { nodes, shards });
             assert_eq!(cluster().scale_change(nodes, shards), expected, "{nodes} {shards:?}");
+        }
+    }
+
+    #[test]
+    fn scale_splits_an_only_shard_only_on_request_and_counts_the_nodes_that_stay_empty() {
+        let single = with_shards(1);
+        assert_eq!(single.scale_change(6, None), GoalChange::Scale(6));
+        let merging = cluster().with_goal(GoalChange::Reshard(1)).expect("valid");
+        assert_eq!(merging.scale_change(6, None), GoalChange::Scale(6));
+        for (nodes, shards, expected) in [
+            (3, None, None),
+            (4, None, Some("1 of the 4")),
+            (6, Some(2), None),
+            (7, Some(2), Some("1 of the 7")),
+        ] {
+            let wanted = single.with_goal(single.scale_change(nodes, shards)).expect("valid");
+            let notice = empty_nodes(&wanted, nodes);
+            assert_eq!(notice.as_deref().and_then(|text| text.split(" nodes").next()), expected);
         }
     }
 

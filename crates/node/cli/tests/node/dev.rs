@@ -59,7 +59,7 @@ fn dev_follows_the_number_of_shards_that_was_last_given_and_points_out_crossslot
             running.until("all nodes have exited");
         };
         let move_job = ["LMOVE", "a", "b", "LEFT", "LEFT"];
-        let (mut running, mut client) = start("", "shards: 3");
+        let (mut running, mut client) = start("--shards 3", "shards: 3");
         client.command(&["RPUSH", "a", "1", "2"]).expect("an answer");
         assert!(client.command(&move_job).expect("an answer").is_error());
         running.until("LMOVE with the keys \"a\" and \"b\"");

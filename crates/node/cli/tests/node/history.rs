@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::process::Server;
 use crate::shell::run;
-use crate::tools::configured;
+use crate::tools::configured_with;
 
 const DISK_SHORT: &str = "-OOM A node's disk is nearly full: trim or delete streams, or give it more. 'rivermark cluster status' \
     names the node";
@@ -60,7 +60,8 @@ fn at_maxdisk_producers_are_refused_and_consumers_go_on() {
 #[test]
 fn inspection_reads_entries_that_are_not_in_memory() {
     const FIRST: u64 = 4_000_000_000_000;
-    let (mut server, _file) = configured("shards = 1\nenable-debug-command = 'yes'\nhistory-memory = 1");
+    let (mut server, _file) =
+        configured_with("enable-debug-command = 'yes'\nhistory-memory = 1", &["--shards=1"]);
     server.perform("CONFIG SET stream-node-max-entries 2");
     let adds: String = (0..20).map(|n| format!("XADD s {} n value-{n}\n", FIRST + n * 1000)).collect();
     server.perform(&format!("{adds}XGROUP CREATE s g {}\nSAVE", FIRST + 6000));

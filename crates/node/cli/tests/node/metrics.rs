@@ -1,7 +1,7 @@
 //! The values in `/metrics` are correct, and only the configured streams are named.
 
 use crate::process::Server;
-use crate::tools::configured;
+use crate::tools::{configured, configured_with};
 
 const ORDERS: &str = "XADD orders 4000000000000 n 1
     XADD orders 4000000001000 n 2
@@ -42,7 +42,8 @@ fn by_default_groups_are_summed_up_without_names() {
 
 #[test]
 fn lists_are_summed_up_and_named_only_after_all_streams() {
-    let (server, _file) = configured("shards = 1\nmetrics-streams = 'mail* orders'\nmetrics-rows-max = 2");
+    let (server, _file) =
+        configured_with("metrics-streams = 'mail* orders'\nmetrics-rows-max = 2", &["--shards=1"]);
     server.perform(
         "RPUSH mail a b c\nEVAL \"return redis.call('LPOP', KEYS[1])\" 1 mail\nRPUSH secret a b\nLPOP secret",
     );

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use rivermark_tests::Connection;
 use rivermark_tests::ports::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
@@ -22,7 +23,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a node with one replica for each shard.
+    /// Starts a node with three shards, and one replica of each.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
@@ -69,9 +70,18 @@ impl Server {
 
     /// Returns the status and the body of an HTTP GET, or 0 if there is no response.
     pub fn get(&self, path: &str) -> (u16, String) {
+        self.get_with(path, "")
+    }
+
+    /// Does the same as `get`, with a login such as `ann:password`.
+    pub fn get_as(&self, login: &str, path: &str) -> (u16, String) {
+        self.get_with(path, &format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(login)))
+    }
+
+    fn get_with(&self, path: &str, headers: &str) -> (u16, String) {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.http)) else { return (0, String::new()) };
         stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("a timeout");
-        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Connection: close\r\n\r\n");
         let mut answer = String::new();
         // A child that another test is starting may still hold the listener with which the port was found to be free.
         if stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut answer)).is_err() {
@@ -150,6 +160,8 @@ fn spawn(arguments: &[String]) -> Child {
         .env_remove("RIVERMARK_PORT")
         // There is no other cluster that could call.
         .env("RIVERMARK_BOOTSTRAP_DELAY_MS", "0")
+        // The flag takes precedence.
+        .env("RIVERMARK_SHARDS", "3")
         .stdin(Stdio::null())
         .spawn()
         .expect("the binary was built")

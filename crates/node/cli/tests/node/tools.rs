@@ -37,9 +37,14 @@ fn info(connection: &mut redis::Connection, section: &str) -> HashMap<String, St
 }
 
 pub fn configured(lines: &str) -> (Server, tempfile::NamedTempFile) {
+    configured_with(lines, &[])
+}
+
+pub fn configured_with(lines: &str, flags: &[&str]) -> (Server, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), lines).expect("written");
-    (Server::start_with(&[&format!("--config={}", file.path().display())]), file)
+    let config = format!("--config={}", file.path().display());
+    (Server::start_with(&[&[config.as_str()], flags].concat()), file)
 }
 
 type SlowEntry = (u64, u64, u64, Vec<String>, String, String);

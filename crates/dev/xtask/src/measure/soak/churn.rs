@@ -19,7 +19,7 @@ const HTTP_PORT: u16 = PORT + 2000;
 const RPC_PORT: u16 = PORT + 10_000;
 const NODES: u16 = 3;
 /// The log must be purged many times before the run ends.
-const SETTINGS: &str = "snapshot-log-mib = 2\nio-threads = 1\n";
+const SETTINGS: &str = "shards = 3\nsnapshot-log-mib = 2\nio-threads = 1\n";
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SAMPLES_PER_LINE: usize = 36;
 /// The keys of a round share one of so many hash tags, so that a round takes few commits.
