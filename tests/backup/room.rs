@@ -48,8 +48,12 @@ fn trim_beside(cluster: &Cluster, holder: &str) {
         let hints = it.status(0)["hints"].to_string();
         hints.contains("pinned-disk") && hints.contains(&format!("{holder} keeps"))
     });
-    let pinned = pinned_bytes(cluster);
-    assert!(pinned.abs_diff(ENTRIES * ENTRY_BYTES) < pinned / 10, "{pinned} bytes are pinned");
+    // The metric is from the last check of the disk, which may be older than the hint.
+    let mut pinned = 0;
+    cluster.wait_until("the metric has the trimmed entries", |it| {
+        pinned = pinned_bytes(it);
+        pinned.abs_diff(ENTRIES * ENTRY_BYTES) < pinned / 10
+    });
     // A third of `maxdisk` is the reserve.
     let used = cluster.metric(0, "rivermark_disk_used_bytes") as usize;
     let began = Instant::now();

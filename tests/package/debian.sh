@@ -66,7 +66,7 @@ rivermark cluster status | grep -qx 'stream shards: 3'
 # An upgrade stops no node that could not start again.
 pids >/tmp/before
 cp /etc/rivermark/node-1.toml /tmp/node-1.toml
-sed '/^cluster-secret/d; s/^rpc-address = "127.0.0.1/rpc-address = "0.0.0.0/' /tmp/node-1.toml >/etc/rivermark/node-1.toml
+sed '/^cluster-secret/d; 1,/^rpc-address/s/"127.0.0.1:16379/"0.0.0.0:16379/' /tmp/node-1.toml >/etc/rivermark/node-1.toml
 dpkg --install /package.deb 2>&1 | grep 'add the secret under'
 pids | cmp /tmp/before || fail "the upgrade restarted a node with a configuration that it refuses"
 cat /tmp/node-1.toml >/etc/rivermark/node-1.toml

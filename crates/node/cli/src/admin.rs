@@ -17,7 +17,6 @@ use serde::de::DeserializeOwned;
 
 use crate::args::{DoctorArguments, HealthArguments, StatusArguments};
 use crate::client::{Client, Endpoint};
-use crate::operate::rpc;
 use crate::table::{ReportFormat, Table};
 
 /// The timeout for every request except `doctor`.
@@ -70,18 +69,23 @@ async fn open_for_names(connection: &ConnectionArguments) -> anyhow::Result<Clie
     let client = Client::open(connection, endpoint).await?;
     let has_variable =
         PASSWORD_VARIABLES.iter().any(|name| std::env::var_os(name).is_some_and(|it| !it.is_empty()));
-    if client.has_login() || !has_variable || !rpc::status(&client).await.is_ok_and(|it| it.hides_names) {
+    if client.has_login() || !has_variable || !hides_names(&client).await.unwrap_or(false) {
         return Ok(client);
     }
     let log_in = async {
         let logged_in = Client::log_in(connection, endpoint).await?;
-        rpc::status(&logged_in).await?;
+        hides_names(&logged_in).await?;
         anyhow::Ok(logged_in)
     };
     Ok(log_in.await.unwrap_or_else(|error| {
         say_err!("rivermark: cannot log in, so names stay hidden: {error:#}");
         client
     }))
+}
+
+async fn hides_names(client: &Client) -> anyhow::Result<bool> {
+    let (status, _): (ClusterStatus, _) = ask(client, "/v1/status", RESPONSE_TIMEOUT).await?;
+    Ok(status.hides_names)
 }
 
 /// The cluster itself knows nothing of an archiver that has never reached it, and tolerates a minute without points.
