@@ -122,11 +122,15 @@ fn live_backups_are_whole_while_shards_split_and_merge() {
 
 #[test]
 fn an_interrupted_backup_continues_on_nodes_that_have_joined_since_it_began() {
-    let mut cluster = Cluster::start(3, 1);
+    // `scale` would leave an only shard on its nodes.
+    let mut cluster = Cluster::start(3, 3);
     let operator = Operator::new();
     // More than the buffers between the leader and the pipe hold.
     add_noise(&cluster, "s0", 40, 1_000_000);
-    let reading = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader") as u16 - 1;
+    let status = cluster.status(0);
+    let shards = status["shards"].as_array().expect("shards");
+    let busiest = shards[1..].iter().max_by_key(|shard| shard["replicas"][0]["applied"].as_u64());
+    let reading = busiest.and_then(|shard| shard["leader"].as_u64()).expect("a leader") as u16 - 1;
     let mut backup =
         operator.command(&cluster, "backup - --wait-seconds 20").spawn().expect("the binary runs");
     let mut pipe = backup.stdout.take().expect("it is piped");
