@@ -21,6 +21,20 @@ pub fn bytes(bytes: u64) -> String {
     format!("{size:.decimals$} {unit}")
 }
 
+/// `1 key` or `1,200 keys`.
+pub fn counted(number: u64, one: &str, many: &str) -> String {
+    format!("{} {}", count(number), if number == 1 { one } else { many })
+}
+
+/// `100mb` or `5m`, as it would be typed, with the units of redis.conf. Nothing is rounded.
+pub fn exact_size(bytes: u64) -> String {
+    let units = (1..=4).rev().zip("tgmk".chars()).flat_map(|(power, prefix)| {
+        [(1024_u64.pow(power), format!("{prefix}b")), (1000_u64.pow(power), prefix.to_string())]
+    });
+    let mut whole = units.filter(|(size, _)| bytes.is_multiple_of(*size));
+    whole.next().map_or_else(|| format!("{bytes}b"), |(size, unit)| format!("{}{unit}", bytes / size))
+}
+
 /// `14 min`, rounded down.
 pub fn duration(ms: u64) -> String {
     let rounded = |seconds: u64, unit: u64| (seconds + unit / 2) / unit;

@@ -4,8 +4,10 @@
 //! A closed pipe only drops the output. It must neither interrupt a change to a cluster nor turn a failed check into a
 //! success. Commands that only print check [`is_closed`] and exit.
 
+pub mod gaps;
 pub mod human;
 pub mod result;
+pub mod shell;
 
 use std::error::Error;
 use std::fmt::{Arguments, Write as _};
