@@ -5,7 +5,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use rivermark_output::printable;
+use rivermark_output::shell::quote;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 
@@ -92,13 +92,7 @@ pub fn watchdog(group: i32) {
 
 /// The words as they would be typed in a shell.
 pub fn command_line(words: &[OsString]) -> String {
-    let quoted = words.iter().map(|word| {
-        let word = printable(word.as_encoded_bytes());
-        let is_plain =
-            !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "-_./:=,+@%".contains(c));
-        if is_plain { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
-    });
-    quoted.collect::<Vec<_>>().join(" ")
+    Vec::from_iter(words.iter().map(quote)).join(" ")
 }
 
 #[cfg(test)]
@@ -108,6 +102,6 @@ mod tests {
     #[test]
     fn a_command_line_can_be_pasted_into_a_shell() {
         let words = ["sh", "-c", "a & echo 'b'", "", "./x.py"].map(OsString::from);
-        assert_eq!(command_line(&words), r"sh -c 'a & echo '\''b'\''' '' ./x.py");
+        assert_eq!(command_line(&words), r#"sh -c "a & echo 'b'" '' ./x.py"#);
     }
 }

@@ -21,6 +21,7 @@ use rivermark_config::local::{self, HTTP_PORT_OFFSET, RPC_PORT_OFFSET, SHUTDOWN_
 use rivermark_config::{ClientListScope, Config, InitialNode, Role};
 use rivermark_dial::http::http_get;
 use rivermark_input::ConnectionArguments;
+use rivermark_output::shell::quote;
 use rivermark_output::{say, say_err};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
@@ -171,7 +172,7 @@ impl Cluster {
             say_err!("node {} (pid {pid}) exited: {status}. {} still running.", node.id, self.exits.len());
             // Shows the program as it was called, because it may not be on the PATH.
             let program = std::env::args().next().unwrap_or_else(|| "rivermark".to_owned());
-            say_err!("restart it with: {program} server --config {}", node.config.display());
+            say_err!("restart it with: {} server --config {}", quote(program), quote(&node.config));
         }
         say_err!("all nodes have exited; their logs are next to {}", self.running[0].node.log.display());
         ExitCode::FAILURE

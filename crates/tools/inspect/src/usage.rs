@@ -81,7 +81,7 @@ impl UserUsageRow {
     }
 }
 
-/// A value in the unit of its limit, for people.
+/// A use in the unit of its limit, rounded for people.
 pub fn amount(limit: Limit, value: u64) -> String {
     match limit {
         Limit::Memory | Limit::Disk => human::bytes(value),
@@ -91,7 +91,18 @@ pub fn amount(limit: Limit, value: u64) -> String {
     }
 }
 
+/// A limit as one word, which `rivermark limits set` reads as the same value.
+pub fn exact_amount(limit: Limit, value: u64) -> String {
+    match limit {
+        Limit::Memory | Limit::Disk => human::exact_size(value),
+        Limit::Connections | Limit::Subscriptions => value.to_string(),
+        Limit::WriteRate => format!("{}/s", human::exact_size(value)),
+        Limit::ScriptShare => format!("{value}%"),
+    }
+}
+
 fn describe(limits: impl Iterator<Item = (Limit, Option<u64>)>) -> String {
-    let set = limits.filter_map(|(limit, value)| Some(format!("{} {}", limit.name(), amount(limit, value?))));
+    let set =
+        limits.filter_map(|(limit, value)| Some(format!("{} {}", limit.name(), exact_amount(limit, value?))));
     Vec::from_iter(set).join(", ")
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use rivermark_output::shell::quote;
 use serde::{Deserialize, Serialize};
 
 use crate::table::{ReportFormat, Table};
@@ -73,9 +74,9 @@ impl Report {
         let (_, port) = self.nodes.first()?.tls_address.as_ref()?.rsplit_once(':')?;
         Some(format!(
             "redis-cli -p {port} --tls --cacert {} --cert {} --key {}",
-            tls.authority.display(),
-            tls.certificate.display(),
-            tls.key.display()
+            quote(&tls.authority),
+            quote(&tls.certificate),
+            quote(&tls.key)
         ))
     }
 

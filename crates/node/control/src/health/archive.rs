@@ -4,6 +4,7 @@ use rivermark_cluster::Topology;
 use rivermark_cluster::archive::{self, Inventory, SILENT_MS_MAX};
 use rivermark_inspect::status::{ArchiveStatus, Finding, Kind, LostPoints, Message, Name};
 use rivermark_output::human;
+use rivermark_output::shell::quote;
 use rivermark_raft::RaftNode;
 use rivermark_types::{ShardId, UnixMillis};
 use rivermark_wire::peer as wire;
@@ -125,8 +126,10 @@ fn shrunk(location: &str, LostPoints { noticed_at_ms, since_ms, is_total }: Lost
         (format!("the archive {location} has lost all points from before {noticed} UTC"), check.to_owned())
     } else {
         let since = human::utc(since_ms);
-        let check =
-            format!("`rivermark backup --list {location}` names the files. Put them back if you have copies");
+        let check = format!(
+            "`rivermark backup --list {}` names the files. Put them back if you have copies",
+            quote(location)
+        );
         (format!("the archive {location} has lost points from between {since} and {noticed} UTC"), check)
     };
     Finding::new(

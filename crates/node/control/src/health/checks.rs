@@ -22,6 +22,7 @@ use rivermark_inspect::status::{
     ClusterStatus, Finding, HISTORY_DAMAGED, Health, Kind, Message, Name, ReplicaReport, ShardStatus,
 };
 use rivermark_output::human;
+use rivermark_output::shell::quote;
 use rivermark_types::{ShardId, versions};
 use rivermark_wire::peer::{LostFile, NodeStatus, OtherCluster};
 
@@ -190,6 +191,7 @@ fn cluster_conflict(node: u64, OtherCluster { id, addresses }: &OtherCluster) ->
 }
 
 fn lost_writes(node: u64, LostFile { shard, path }: &LostFile) -> Finding {
+    let path = quote(path);
     let what = format!("shard {shard} has lost acknowledged writes, which node {node} has saved in {path}");
     let advice = format!(
         "the shard was recovered, or a data directory was restored from a copy. On node {node}, `rivermark lost-writes {path}` prints \

@@ -54,7 +54,7 @@ pub(super) fn workloads<'a>(responses: impl Iterator<Item = &'a NodeStatus>) -> 
 fn latest_colocation(workloads: &[&Workload]) -> Option<ColocatedKeys> {
     let reported = workloads.iter().filter_map(|of| Some((of.node, of.colocation.as_ref()?)));
     let (node, latest) = reported.min_by_key(|(_, colocation)| colocation.age_ms)?;
-    let names = [&latest.one, &latest.other].map(|name| name.escape_ascii().to_string());
+    let names = [&latest.one, &latest.other].map(|name| rivermark_output::printable(name));
     Some(ColocatedKeys { node: latest.node.unwrap_or(node), age_ms: latest.age_ms, names })
 }
 

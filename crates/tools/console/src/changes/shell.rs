@@ -2,6 +2,7 @@
 
 use rivermark_inspect::Text;
 use rivermark_output::human;
+use rivermark_output::shell::{quote, quote_for_redis};
 
 const LINE_BYTES_MAX: usize = 4096;
 
@@ -18,15 +19,10 @@ pub fn line(redis_cli: &str, db: u8, command: &[Text]) -> String {
     if !is_plain {
         line.push("--quoted-input".to_owned());
     }
-    line.extend(command.iter().map(|word| {
-        quote(if is_plain { word.to_string() } else { format!("\"{}\"", word.0.escape_ascii()) })
-    }));
+    line.extend(
+        command.iter().map(|word| quote(if is_plain { word.to_string() } else { quote_for_redis(&word.0) })),
+    );
     line.join(" ")
-}
-
-fn quote(word: String) -> String {
-    let is_bare = !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_:./".contains(c));
-    if is_bare { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]
@@ -36,8 +32,8 @@ mod tests {
     #[test]
     fn users_text_stays_text_in_a_shell() {
         let command = ["XADD", "a:b", "*", "", "it's $(x)"].map(Text::of);
-        assert_eq!(line("redis-cli", 2, &command), r"redis-cli -n 2 XADD a:b '*' '' 'it'\''s $(x)'");
+        assert_eq!(line("redis-cli", 2, &command), r#"redis-cli -n 2 XADD a:b '*' '' "it's "'$(x)'"#);
         let binary = [Text::of("XLEN"), Text::of(b"\xff\n")];
-        assert_eq!(line("redis-cli", 0, &binary), r#"redis-cli --quoted-input '"XLEN"' '"\xff\n"'"#);
+        assert_eq!(line("redis-cli", 0, &binary), r#"redis-cli --quoted-input '"XLEN"' "\"\\xff\\n\"""#);
     }
 }

@@ -139,7 +139,7 @@ impl Kind {
             (Self::Duration { unit_ms, .. }, Value::Number(number)) => {
                 human::exact_duration(number.saturating_mul(unit_ms))
             }
-            (Self::Size, Value::Number(bytes)) => exact_size(*bytes),
+            (Self::Size, Value::Number(bytes)) => human::exact_size(*bytes),
             (_, Value::Number(number)) => number.to_string(),
         })
     }
@@ -173,13 +173,4 @@ fn parse_duration(word: &str, unit_ms: u64, range: RangeInclusive<u64>) -> Resul
         Some(_) if nanos % unit_nanos != 0 => Err(format!("`{word}` is not a multiple of {}", shown(1))),
         Some(units) => Ok(units),
     }
-}
-
-/// In the units of redis.conf: `1gb` is 1024³ bytes, and `1g` is 1000³.
-fn exact_size(bytes: u64) -> String {
-    let units = (1..=4).rev().zip("tgmk".chars()).flat_map(|(power, prefix)| {
-        [(1024_u64.pow(power), format!("{prefix}b")), (1000_u64.pow(power), prefix.to_string())]
-    });
-    let mut whole = units.filter(|(size, _)| bytes.is_multiple_of(*size));
-    whole.next().map_or_else(|| format!("{bytes}b"), |(size, unit)| format!("{}{unit}", bytes / size))
 }

@@ -48,7 +48,8 @@ pub struct Message {
 impl Message {
     /// A text that shows this name, and nothing else.
     pub fn naming(name: Name, text: impl Display) -> Self {
-        let text = text.to_string();
+        // The text may quote a client, as an error does.
+        let text = rivermark_output::printable(text.to_string().as_bytes());
         let mention = (!text.is_empty()).then_some(Mention { range: 0..text.len(), name });
         Self { text, mentions: Vec::from_iter(mention) }
     }
@@ -274,6 +275,12 @@ mod tests {
     fn shown(mut finding: Finding, may_see: &dyn Fn(&Name) -> bool) -> String {
         Redactor::new(may_see).finding(&mut finding);
         format!("{}: {}", finding.what, finding.advice)
+    }
+
+    #[test]
+    fn a_name_cannot_control_the_terminal() {
+        let finding = Finding::new(Kind::Crossslot, Message::naming(key("a"), "a\x1b[2J\n"), "none");
+        assert!(!shown(finding, &|_| true).contains(['\x1b', '\n']));
     }
 
     #[test]

@@ -69,13 +69,25 @@ fn option(limit: Limit) -> &'static str {
     }
 }
 
+/// Also reads what `rivermark limits` and `rivermark usage` print, such as `5mb/s`, `1,000` and `10 %`.
 fn value(limit: Limit, text: Bytes) -> Result<u64, ReplyError> {
     let option = option(limit);
+    let without = |unit: &[u8]| text.slice_ref(text.strip_suffix(unit).unwrap_or(&text).trim_ascii());
     match limit {
-        Limit::Memory | Limit::Disk | Limit::WriteRate => policy::bytes(option, text),
-        Limit::Connections | Limit::Subscriptions => policy::number(option, &text, 0..=u32::MAX.into()),
-        Limit::ScriptShare => policy::number(option, text.strip_suffix(b"%").unwrap_or(&text), 0..=100),
+        Limit::Memory | Limit::Disk => policy::bytes(option, text),
+        Limit::WriteRate => policy::bytes(option, without(b"/s")),
+        Limit::Connections | Limit::Subscriptions => {
+            policy::number(option, &ungrouped(&text), 0..=u32::MAX.into())
+        }
+        Limit::ScriptShare => policy::number(option, &without(b"%"), 0..=100),
     }
+}
+
+/// Removes the commas of a number such as `12,000`. Any other comma stays, and makes the number invalid.
+fn ungrouped(text: &[u8]) -> Vec<u8> {
+    let groups = Vec::from_iter(text.split(|byte| *byte == b','));
+    let is_grouped = (1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|group| group.len() == 3);
+    if is_grouped { groups.concat() } else { text.to_vec() }
 }
 
 fn invalid(reason: &'static str) -> ReplyError {

@@ -135,7 +135,7 @@ impl ClientHints {
             .iter()
             .find_map(|prefix| self.subscribers.name_with_prefix(prefix.as_bytes()))?;
         let what = Message::from("a client has subscribed to \"")
-            .and(Message::naming(Name::Channel(name.clone()), name.escape_ascii()))
+            .and(Message::naming(Name::Channel(name.clone()), rivermark_output::printable(&name)))
             .and("\", but there are no keyspace notifications");
         let advice =
             "find it with CLIENT LIST TYPE pubsub. To act at a deadline, add a delayed entry to a stream";

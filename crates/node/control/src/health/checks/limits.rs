@@ -2,7 +2,8 @@
 
 use rivermark_commands::limit::Owner;
 use rivermark_inspect::status::{Finding, Kind, Message, Name};
-use rivermark_inspect::usage::amount;
+use rivermark_inspect::usage::{amount, exact_amount};
+use rivermark_output::printable;
 use rivermark_server::telemetry::limit_uses::LimitUse;
 use rivermark_types::NodeId;
 
@@ -33,15 +34,15 @@ fn list(uses: &[&LimitUse]) -> Option<Message> {
         let owner = match owner {
             Owner::Database(_) => Message::from(owner.to_string()),
             Owner::User(name) => {
-                Message::from("user ").and(Message::naming(Name::User(name.clone()), name.escape_ascii()))
+                Message::from("user ").and(Message::naming(Name::User(name.clone()), printable(name)))
             }
         };
         let state = if used >= max { "has reached" } else { "is near" };
         owner.and(format!(
-            " {state} its {} limit ({} of {})",
+            " {state} its {} limit of {} (it uses {})",
             limit.name(),
-            amount(*limit, *used),
-            amount(*limit, *max)
+            exact_amount(*limit, *max),
+            amount(*limit, *used)
         ))
     };
     let mut parts = Vec::from_iter(uses.iter().take(NAMES_MAX).map(describe));
@@ -67,11 +68,11 @@ mod tests {
         assert_eq!(what(79), None);
         assert_eq!(
             what(80).as_deref(),
-            Some("at node 2, user ann is near its connections limit (80 of 100)")
+            Some("at node 2, user ann is near its connections limit of 100 (it uses 80)")
         );
         assert_eq!(
             what(100).as_deref(),
-            Some("at node 2, user ann has reached its connections limit (100 of 100)")
+            Some("at node 2, user ann has reached its connections limit of 100 (it uses 100)")
         );
     }
 }
