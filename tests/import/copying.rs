@@ -51,15 +51,16 @@ fn uncopied_data_is_listed_by_a_dry_run_and_by_the_import() {
     }
     let listed = [
         "2 keys of type hash",
-        r#"1 key of type string, such as "lock\x1b[2J""#,
+        r#"1 key of type string: "lock\x1b[2J""#,
         r#""s": entry 3-0, which exceeds the limit of 16 MiB"#,
         r#""s": entry 4-0, which exceeds"#,
         r#""s": 1 pending entry whose data is deleted"#,
         "1 stream, 2 entries, 1 group, 0 pending entries",
     ];
-    import(&old, &new, "--dry-run").exits_with(0, &listed);
+    import(&old, &new, "--dry-run").exits_with(1, &listed);
     assert_eq!(new.number("DBSIZE"), 0);
-    import(&old, &new, "").exits_with(0, &listed);
+    import(&old, &new, "--streams-only").exits_with(1, &listed);
+    import(&old, &new, "--streams-only --accept entries").exits_with(0, &listed);
     assert_eq!(new.number("XLEN s"), 2);
 }
 
@@ -82,7 +83,7 @@ fn options_choose_streams_databases_and_entries() {
     new.run("SELECT 7");
     assert_eq!(new.number("XLEN orders:one"), 1);
     for options in ["--match orders", "--match jobs --match orders --check", "--match orders --dry-run"] {
-        import(&old, &new, options).exits_with(2, &[r#"--match "orders" selects no stream"#]);
+        import(&old, &new, options).exits_with(2, &["--match orders selects no stream"]);
     }
     import(&old, &new, "--db 9").exits_with(2, &["No streams found"]);
 }

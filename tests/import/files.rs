@@ -41,7 +41,11 @@ fn a_dump_is_imported(flavor: Flavor) {
     old.send("XNACK orders g FAIL IDS 1 7-0");
     old.run("XADD brief 1-1 f v; PEXPIRE brief 500; SAVE");
     wait_until("a stream has expired", || old.number("EXISTS brief") == 0);
-    let line = format!("{} --to 127.0.0.1:{}", server.directory().join("dump.rdb").display(), new.port);
+    let line = format!(
+        "{} --to 127.0.0.1:{} --streams-only",
+        server.directory().join("dump.rdb").display(),
+        new.port
+    );
 
     Import::start(&format!("{line} --dry-run"), &[]).exits_with(0, &["Would copy 3 streams, 1,500 entries"]);
     let printed = Import::start(&line, &[])

@@ -9,6 +9,7 @@ mod following;
 mod link;
 mod losses;
 mod migration;
+mod newer;
 pub(crate) mod program;
 mod queues;
 mod redis_cluster;

@@ -280,7 +280,8 @@ fn users_need_ximport_only_for_queues() {
         "redis://reader:secret@127.0.0.1:{} --to redis://writer:secret@127.0.0.1:{}",
         source.port, target.port
     );
-    Import::start(&format!("{urls} --match plain"), &[]).exits_with(0, &["+xdefault|list"]);
+    Import::start(&format!("{urls} --match plain"), &[]).exits_with(1, &["+xdefault|list"]);
+    let urls = format!("{urls} --accept permissions");
     Import::start(&urls, &[]).exits_with(1, &["300 delayed entries", "can be redriven", "+ximport"]);
     target.run("ACL SETUSER writer +@stream");
     Import::start(&urls, &[]).exits_with(0, &["300 delayed entries"]);

@@ -62,7 +62,7 @@ fn databases_used_only_on_another_valkey_node_are_found() {
         "1 key of type string",
     ];
     import(&high, &new, "--dry-run").exits_with(1, &named);
-    import(&high, &new, "").exits_with(1, &named);
+    import(&high, &new, "--streams-only").exits_with(1, &named);
     import(&high, &new, "--db 3,20 --to-db 3,4")
         .exits_with(0, &["Equal: 2 streams", "database 21, which was not selected"]);
     new.run("SELECT 4");

@@ -54,12 +54,11 @@ fn values_are_copied_only_on_request_and_with_their_deadlines() {
     old.run("SELECT 3; SET three 3; SELECT 0; SAVE");
     old.connection.command(&["SET", "empty", ""]).expect("a reply");
     let file = format!("{} --to 127.0.0.1:{}", server.directory().join("dump.rdb").display(), new.port);
-    Import::start(&file, &[]).exits_with(0, &["11 values. To copy values, add --values", "Equal: 1 stream"]);
-    let printed = import(&old, &new, "--follow --finish-when-idle 1s")
-        .exits_with(0, &["12 values. To copy values, add --values"]);
-    let (_, warning) = printed.split_once("Equal: 1 stream").expect("a verdict");
-    assert!(warning.contains(r#"were not copied: "large-list", "large-zset", "list""#), "{printed}");
-    assert!(warning.contains("--values") && !warning.contains("Start producers"), "{printed}");
+    Import::start(&file, &[]).exits_with(1, &["11 values. Add --values or --streams-only"]);
+    assert_eq!(new.number("DBSIZE"), 0);
+    Import::start(&format!("{file} --streams-only"), &[]).exits_with(0, &["11 values", "Equal: 1 stream"]);
+    import(&old, &new, "--streams-only --follow --finish-when-idle 1s")
+        .exits_with(0, &["12 values", r#"of type list: "large-list", "list""#, "Equal: 1 stream"]);
     import(&old, &new, "--values --dry-run").exits_with(0, &["Would copy 1 stream", "12 values"]);
     import(&old, &new, "--values --check").exits_with(1, &["Not equal: 0 of 1 stream, 12 of 12 values"]);
     assert_eq!(new.number("DBSIZE"), 1);
@@ -319,8 +318,8 @@ fn what_rivermark_lacks_is_reported_as_left_behind() {
     if !old.send("ARSET array 7 a").is_error() {
         expected.push("1 key of type array");
     }
-    import(&old, &new, "--values --dry-run").exits_with(0, &expected);
-    import(&old, &new, "--values").exits_with(0, &expected);
+    import(&old, &new, "--values --dry-run").exits_with(expected.len() as i32 - 1, &expected);
+    import(&old, &new, "--values --accept types").exits_with(0, &expected);
     assert!(are_copied(&mut old, &mut new, "fields plain"));
 }
 
@@ -394,7 +393,7 @@ fn functions_are_copied_and_missing_commands_are_named() {
             !client.connection.command(&["FUNCTION", "LOAD", "REPLACE", &code]).expect("a reply").is_error()
         );
     };
-    old.run("XADD s 1-0 f v; GEOADD places 1 1 a; GEOADD places 2 2 b");
+    old.run("XADD s 1-0 f v; GEOADD places 1 1 a; GEOADD places 2 2 b; DEL places");
     load(&mut old, "first");
     import(&old, &new, "").exits_with(0, &["Rivermark does not have: GEOADD (2)."]);
     load(&mut old, "second");

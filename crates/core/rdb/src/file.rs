@@ -17,6 +17,9 @@ use crate::value::{Format, Kind, Member, Parts, Templates, read_names};
 
 /// Earlier files end without a checksum.
 const CHECKSUM_VERSION_MIN: u16 = 5;
+/// The latest versions of the format that this release knows: those of Redis 8.12 and of Valkey 9.2.
+const KNOWN_VERSION_MAX: u16 = 17;
+const KNOWN_VALKEY_VERSION_MAX: u16 = 81;
 
 /// Why a file is refused. Each text continues a sentence that begins with the file's name.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +27,12 @@ pub enum FileError {
     /// The header is not that of an RDB file.
     #[error("is not an RDB file: it begins with neither REDIS nor VALKEY")]
     NotRdb,
+    /// Valkey 9.2 and later can compress a whole file, behind a header of seven bytes.
+    #[error("is compressed with {codec}")]
+    Compressed {
+        /// The name of the codec, which is also that of its program.
+        codec: &'static str,
+    },
     /// Reading failed.
     #[error("cannot be read: {0}")]
     Unreadable(io::Error),
@@ -39,8 +48,13 @@ pub enum FileError {
         what: &'static str,
     },
     /// The file has a record whose length is unknown, so nothing after it can be read.
-    #[error("has a record of type {kind} at byte {offset}, which this release does not support")]
+    #[error(
+        "has a record of type {kind} at byte {offset}, which this release does not support{}",
+        .newer_version.map(|it| format!(". Its RDB version {it} is newer than any that this release knows")).unwrap_or_default()
+    )]
     UnknownType {
+        /// As in [`FileInfo`].
+        newer_version: Option<u16>,
         /// Where the record begins.
         offset: u64,
         /// The record's first byte.
@@ -61,6 +75,8 @@ pub struct FileInfo {
     pub saved: Option<UnixMillis>,
     /// Whether a cluster node saved it. Redis before 7.4 does not record that.
     pub is_from_cluster: bool,
+    /// The version of its format, if that is newer than any that this release knows.
+    pub newer_version: Option<u16>,
     /// The source of each library of functions.
     pub libraries: Vec<Vec<u8>>,
     templates: Templates,
@@ -202,9 +218,10 @@ struct Scanner<R> {
 impl<R: BufRead> Scanner<R> {
     fn run(&mut self, visit: &mut impl FnMut(Record)) -> Result<(), ScanError> {
         use Part::{Bytes, Each, Length, ModuleData};
-        self.version =
-            self.reader.array().ok().and_then(version).ok_or(ScanError::Refused(FileError::NotRdb))?;
+        self.version = version(self.reader.array().unwrap_or_default()).map_err(ScanError::Refused)?;
         let is_valkey = self.version >= VALKEY_VERSION_MIN;
+        let known_max = if is_valkey { KNOWN_VALKEY_VERSION_MAX } else { KNOWN_VERSION_MAX };
+        self.info.newer_version = (self.version > known_max).then_some(self.version);
         loop {
             match self.reader.array()? {
                 [255] => return self.end(),
@@ -231,6 +248,8 @@ impl<R: BufRead> Scanner<R> {
                     let id = self.reader.length()?;
                     self.info.templates.insert(id, read_names(&mut self.reader)?);
                 }
+                // BLESS protects the next key from eviction, and Rivermark evicts nothing.
+                [241] if !is_valkey => {}
                 [kind] => visit(self.record(kind)?),
             }
         }
@@ -268,7 +287,10 @@ impl<R: BufRead> Scanner<R> {
                     (self.reader.string()?, self.skip(parts).map(|()| Value::Other(name))?)
                 }
                 (None, Ok(encoding)) => (self.reader.string()?, Value::Stream(self.stream(encoding)?)),
-                (None, Err(_)) => return Err(ScanError::Refused(FileError::UnknownType { offset, kind })),
+                (None, Err(_)) => {
+                    let newer_version = self.info.newer_version;
+                    return Err(ScanError::Refused(FileError::UnknownType { newer_version, offset, kind }));
+                }
             };
         Ok(Record { database: self.database, key: key.into_owned(), deadline: self.deadline.take(), value })
     }
@@ -329,7 +351,11 @@ impl<R: BufRead> Scanner<R> {
     }
 }
 
-fn version(header: [u8; 9]) -> Option<u16> {
-    let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"))?;
-    str::from_utf8(digits).ok()?.parse().ok()
+fn version(header: [u8; 9]) -> Result<u16, FileError> {
+    let digits = match &header {
+        [b'V', b'C', b'S', 1, 1, ..] => return Err(FileError::Compressed { codec: "lz4" }),
+        [b'V', b'C', b'S', 1, 2, ..] => return Err(FileError::Compressed { codec: "zstd" }),
+        _ => header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY")),
+    };
+    digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).ok_or(FileError::NotRdb)
 }

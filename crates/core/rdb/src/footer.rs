@@ -68,6 +68,7 @@ pub(crate) fn encoding(kind: u8, version: u16) -> Result<Encoding, Error> {
         27 => Encoding::Released,
         23..=25 | 29..=32 => return Err(Error::OtherType("a hash")),
         28 => return Err(Error::OtherType("an array")),
+        33 => return Err(Error::OtherType("a bitmap")),
         34 | 35 => return Err(Error::OtherType("a set")),
         _ => return Err(Error::Malformed("an unknown type")),
     })

@@ -18,12 +18,23 @@ pub(crate) enum Part {
     ArrayElements,
 }
 
+const EXPIRING_SET: &str = "set with expiring members";
+
 /// The name that TYPE gives a key that cannot be imported, and its layout.
 pub(crate) fn layout(kind: u8, is_valkey: bool) -> Option<(&'static str, &'static [Part])> {
     match kind {
         7 => Some(("module", &[Part::Length, Part::ModuleData])),
         9 => Some(("hash in the encoding of Redis 2.4", &[Part::String])),
-        28 if !is_valkey => Some(("array", &[Part::ArrayElements])),
+        23 if is_valkey => {
+            Some(("pathhash", &[Part::Each(&[Part::String, Part::Each(&[Part::String, Part::String])])]))
+        }
+        _ if is_valkey => None,
+        28 => Some(("array", &[Part::ArrayElements])),
+        33 => Some(("bitmap", &[Part::Length, Part::String])),
+        // Both begin with the earliest deadline.
+        34 => Some((EXPIRING_SET, &[Part::Bytes(8), Part::String])),
+        35 => Some((EXPIRING_SET, &[Part::Bytes(8), Part::Each(&[Part::Length, Part::String])])),
+        36 => Some(("gcra", &[Part::Length])),
         _ => None,
     }
 }

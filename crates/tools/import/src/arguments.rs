@@ -8,6 +8,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
+use rivermark_output::gaps::{Gap, Gaps};
+use rivermark_output::shell::quote;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::size::{self, Units};
 use rivermark_types::{EntryId, TimeId};
@@ -17,17 +19,17 @@ use crate::model::Key;
 const EXAMPLES: &str = "\
 Examples:
   # Count, and list what would not be copied:
-  rivermark import redis://old:6379 --dry-run
+  rivermark import redis://old:6379 --values --dry-run
   # Copy and check. Run it again to resume:
-  rivermark import redis://old:6379 --to new:6379
-  # Keep the copy up to date until you switch over:
-  rivermark import rediss://reader@old:6380 --follow
-  # Copy the locks and results beside the streams too:
+  rivermark import redis://old:6379 --to new:6379 --values
+  # Keep a copy of the streams up to date until you switch over:
+  rivermark import rediss://reader@old:6380 --streams-only --follow
+  # Leave a cache behind:
   rivermark import redis://old:6379 --values --exclude 'cache:*'
   # Move a job queue:
   rivermark import redis://old:6379 --follow --values --replace --prune --match 'rq:*'
   # Copy database 20 into database 2:
-  rivermark import redis://old:6379/20 --to new:6379/2
+  rivermark import redis://old:6379/20 --to new:6379/2 --values
   # Copy an RDB file:
   rivermark import dump.rdb --values
   # Keep a standby in a second site:
@@ -35,10 +37,12 @@ Examples:
   # After `rivermark promote` there, make the old site a standby:
   rivermark import redis://west:6379 --to east:6379 --standby --resync
   # Compare both sides:
-  rivermark import redis://old:6379 --check
+  rivermark import redis://old:6379 --values --check
 
 Passwords are read from RIVERMARK_SOURCE_PASSWORD and, for the target, RIVERMARK_PASSWORD, or from files, or prompted for.
-Exit status: 0 if both sides are equal, 1 if they are not, 2 if the import did not finish.";
+Exit status: 0 if the target has all that is selected, 1 if something is missing or differs, 2 if the import did not finish.";
+
+const ACCEPTABLE: &[Gap] = &[Gap::Types, Gap::Entries, Gap::Permissions, Gap::Policies, Gap::Functions];
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -66,6 +70,13 @@ pub struct ImportArguments {
     /// Also copy strings, hashes, sets, sorted sets and lists. --match and --exclude apply to them
     #[arg(long)]
     pub(crate) values: bool,
+    /// Leave all keys but streams behind. Without this or --values, a source with selected values is refused
+    #[arg(long, conflicts_with_all = ["values", "standby"])]
+    pub(crate) streams_only: bool,
+    /// Exit with 0 although these are left out: types (keys of types that Rivermark lacks), entries (those that are too large),
+    /// permissions (what a user may not read or write), policies, functions
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', conflicts_with = "standby", value_parser = Gap::one_of(ACCEPTABLE))]
+    pub(crate) accept: Vec<Gap>,
     /// Databases to copy, such as 0-3,7 [default: the one in the URL, or all]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = databases)]
     pub(crate) db: Vec<RangeInclusive<u16>>,
@@ -180,6 +191,16 @@ impl ImportArguments {
         (is_named || is_implied).then_some(node)
     }
 
+    /// No gaps yet, but with those accepted that the flags accept.
+    pub(crate) fn gaps(&self) -> Gaps {
+        let mut gaps = Gaps::default();
+        gaps.accept(self.accept.iter().copied());
+        if self.streams_only {
+            gaps.accept([Gap::Values, Gap::Types]);
+        }
+        gaps
+    }
+
     pub(crate) fn selects(&self, name: &[u8]) -> bool {
         let matches = |pattern: &String| glob_matches(pattern.as_bytes(), name);
         (self.patterns.is_empty() || self.patterns.iter().any(matches)) && !self.exclude.iter().any(matches)
@@ -196,8 +217,9 @@ impl ImportArguments {
         for pattern in &self.patterns {
             ensure!(
                 keys.iter().copied().flatten().any(|key| glob_matches(pattern.as_bytes(), &key.name.0)),
-                "--match {pattern:?} selects no stream{nor_value} at the source. It must match the whole name, as in 'orders:*'. \
-                 Check --db, --exclude and --values too"
+                "--match {} selects no stream{nor_value} at the source. It must match the whole name, as in 'orders:*'. \
+                 Check --db, --exclude and --values too",
+                quote(pattern)
             );
         }
         Ok(())

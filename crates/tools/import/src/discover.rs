@@ -1,6 +1,7 @@
 //! Finds the selected keys, in every database and on every node of a cluster.
 
 pub(crate) mod missing_commands;
+pub(crate) mod newer_source;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -100,22 +101,42 @@ async fn take_inventory(job: &Job<'_>, live: &Live) -> Result<Inventory> {
         .collect();
     found.streams = if_supported(scan_keys(job, &live.server, &node_dbs, STREAMS).await)?.unwrap_or_default();
     let found = RefCell::new(found);
-    let classify = async |mut keys: Vec<Key>| {
-        keys.retain(|key| !found.borrow().streams.contains(key));
-        let kinds = try_join_all(keys.iter().map(|key| read::kind(&live.server, key))).await?;
-        for (key, kind) in keys.into_iter().zip(kinds) {
-            match kind.as_str() {
-                "stream" => drop(found.borrow_mut().streams.insert(key)),
-                "none" => {}
-                other if job.copies_values() && Kind::from_name(other.as_bytes()).is_some() => {
-                    found.borrow_mut().values.insert(key);
-                }
-                other => found.borrow_mut().add_other(key, other),
+    let take = async |keys| classify(job, live, keys, &found).await;
+    try_join_all(node_dbs.iter().map(|node_db| scan(job, &live.server, node_db, None, &take))).await?;
+    Ok(found.into_inner())
+}
+
+/// Asks for the types of some keys, and adds them to an inventory.
+async fn classify(job: &Job<'_>, live: &Live, mut keys: Vec<Key>, found: &RefCell<Inventory>) -> Result<()> {
+    keys.retain(|key| !found.borrow().streams.contains(key));
+    let kinds = try_join_all(keys.iter().map(|key| read::kind(&live.server, key))).await?;
+    for (key, kind) in keys.into_iter().zip(kinds) {
+        match kind.as_str() {
+            "stream" => drop(found.borrow_mut().streams.insert(key)),
+            "none" => {}
+            other if job.copies_values() && Kind::from_name(other.as_bytes()).is_some() => {
+                found.borrow_mut().values.insert(key);
             }
+            other => found.borrow_mut().add_other(key, other),
         }
-        Ok(())
-    };
-    try_join_all(node_dbs.iter().map(|node_db| scan(job, &live.server, node_db, None, &classify))).await?;
+    }
+    Ok(())
+}
+
+/// Lists again the keys that are not copied, because clients may have added some during the import. If values are copied, `skipped`
+/// has the keys in which the import has found none.
+pub(crate) async fn retake_inventory(
+    job: &Job<'_>,
+    live: &Live,
+    skipped: &BTreeSet<Key>,
+) -> Result<Inventory> {
+    if !job.copies_values() {
+        return take_inventory(job, live).await;
+    }
+    let found = RefCell::default();
+    for page in Vec::from_iter(skipped.iter().cloned()).chunks(KEYS_PER_PAGE) {
+        classify(job, live, page.to_vec(), &found).await?;
+    }
     Ok(found.into_inner())
 }
 
@@ -156,14 +177,6 @@ pub(crate) async fn values(job: &Job<'_>) -> Result<BTreeSet<Key>> {
         keys.remove(stream);
     }
     Ok(keys)
-}
-
-/// The source's selected lists and sorted sets; `None` where SCAN cannot filter by type.
-pub(crate) async fn queues(job: &Job<'_>, live: &Live) -> Result<Option<BTreeSet<Key>>> {
-    let mut node_dbs = live.node_dbs().await?;
-    node_dbs.retain(|node_db| job.databases.selects(node_db.1));
-    let scans = QUEUE_KINDS.map(|kind| scan_keys(job, &live.server, &node_dbs, Some(kind.name())));
-    Ok(if_supported(try_join_all(scans).await)?.map(|found| found.into_iter().flatten().collect()))
 }
 
 pub(crate) async fn queues_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {

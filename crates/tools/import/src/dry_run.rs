@@ -63,15 +63,15 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     }
     queues::report_defaults(job, &mut report).await?;
     functions::compare(job, &mut report).await?;
-    report.print_lists();
+    let gaps = report.gaps(job.arguments);
+    report.print_lists(&gaps);
+    let is_complete = gaps.conclude(print).is_ok();
     if let Some(error) = &job.target_error {
         print(&format!("The target could not be checked: {error:#}."));
     }
     print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), human::bytes(bytes as u64)));
     report.warn_of_queues();
-    let skips_nothing =
-        report.left_alone.is_empty() && report.failed.is_empty() && report.values.unequal() == 0;
-    Ok(if skips_nothing && !report.has_omissions() { Verdict::Equal } else { Verdict::Different })
+    Ok(if is_complete { Verdict::Equal } else { Verdict::Different })
 }
 
 async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {

@@ -2,9 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivermark_output::gaps::{Gap, Gaps};
+use rivermark_output::{human, printable};
+
 use crate::model::Key;
 use crate::progress::counted;
 use crate::values::contents::{Kind, QUEUE_KINDS};
+
+/// How many keys of each type that is not copied are named.
+const NAMED_MAX: usize = 100;
 
 #[derive(Clone, Default)]
 pub(crate) struct Inventory {
@@ -12,40 +18,33 @@ pub(crate) struct Inventory {
     pub streams: BTreeSet<Key>,
     /// The selected values, if they are copied.
     pub values: BTreeSet<Key>,
-    /// For each other type, the number of keys and an example.
-    other_types: BTreeMap<String, (u64, Key)>,
+    pub others: OtherKeys,
     /// Databases with keys that are not selected.
     pub other_databases: BTreeSet<u32>,
     /// Streams in an RDB file whose TTL has expired.
     pub expired: Vec<Key>,
-    /// The selected lists and sorted sets, if they are not copied.
-    pub queues: BTreeSet<Key>,
     /// With `--prune`: the lists and sorted sets that no pattern names.
     pub unselected_queues: BTreeSet<Key>,
     /// With `--prune`: whether a pattern selects nothing.
     pub has_idle_pattern: bool,
 }
 
+/// The selected keys that are not copied: for each type, their number and the first names.
+#[derive(Clone, Default)]
+pub(crate) struct OtherKeys(BTreeMap<String, (u64, BTreeSet<Key>)>);
+
 impl Inventory {
     pub fn add_other(&mut self, key: Key, kind: &str) {
-        if QUEUE_KINDS.iter().any(|it| it.name() == kind) {
-            self.queues.insert(key.clone());
-        }
-        match self.other_types.get_mut(kind) {
-            Some((count, _)) => *count += 1,
-            None => drop(self.other_types.insert(kind.to_owned(), (1, key))),
+        let (count, named) = self.others.0.entry(kind.to_owned()).or_default();
+        *count += 1;
+        named.insert(key);
+        if named.len() > NAMED_MAX {
+            named.pop_last();
         }
     }
 
+    /// What is not copied although nothing is missing.
     pub fn left_behind(&self) -> Vec<String> {
-        let types = self.other_types.iter().map(|(kind, (count, example))| {
-            format!("{} of type {}, such as {example}", counted(*count, "key"), kind.escape_debug())
-        });
-        let of_values =
-            self.other_types.iter().filter(|(kind, _)| Kind::from_name(kind.as_bytes()).is_some());
-        let values = Some(of_values.map(|(_, (count, _))| count).sum()).filter(|count| *count > 0);
-        let values = values
-            .map(|count| format!("that includes {}. To copy values, add --values", counted(count, "value")));
         let databases = self
             .other_databases
             .iter()
@@ -56,6 +55,34 @@ impl Inventory {
                 counted(self.expired.len() as u64, "stream")
             )
         });
-        types.chain(values).chain(databases).chain(expired).collect()
+        databases.chain(expired).collect()
+    }
+}
+
+impl OtherKeys {
+    /// Whether there are lists or sorted sets.
+    pub fn may_hold_jobs(&self) -> bool {
+        QUEUE_KINDS.iter().any(|kind| self.0.contains_key(kind.name()))
+    }
+
+    pub fn add_to(&self, gaps: &mut Gaps) {
+        for (kind, (count, named)) in &self.0 {
+            let gap = if Kind::from_name(kind.as_bytes()).is_some() { Gap::Values } else { Gap::Types };
+            gaps.add_many(gap, *count, || {
+                let names = Vec::from_iter(named.iter().map(Key::to_string)).join(", ");
+                let rest = count.saturating_sub(named.len() as u64);
+                let rest = if rest > 0 { format!(" and {} more", human::count(rest)) } else { String::new() };
+                format!("{} of type {}: {names}{rest}", counted(*count, "key"), printable(kind.as_bytes()))
+            });
+        }
+        let jobs = if self.may_hold_jobs() { "Lists and sorted sets may hold jobs. " } else { "" };
+        gaps.advise(
+            Gap::Values,
+            format!("{jobs}To copy values, add --values. To leave them behind, add --streams-only."),
+        );
+        gaps.advise(
+            Gap::Types,
+            "To go on without them, select other keys with --exclude, or add --accept types.",
+        );
     }
 }

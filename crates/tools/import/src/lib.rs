@@ -46,7 +46,7 @@ pub use model::TEMPORARY_SUFFIX;
 use crate::job::Job;
 use crate::report::Verdict;
 
-/// Runs the command and prints its report or error. Exits with 0 if both sides are equal, 1 if they are not,
+/// Runs the command and prints its report or error. Exits with 0 if the target has all that is selected, 1 if it does not,
 /// and 2 if the import did not finish.
 pub fn run(arguments: &ImportArguments) -> ExitCode {
     let verdict = perform(arguments).unwrap_or_else(|error| {
@@ -65,6 +65,7 @@ fn perform(arguments: &ImportArguments) -> anyhow::Result<Verdict> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(async {
         let job = Job::open(arguments).await?;
         let work = async {
+            discover::newer_source::warn(&job);
             job.with_retries(async || discover::missing_commands::warn(&job).await).await?;
             if arguments.check.is_none() && !arguments.dry_run {
                 discover::check_target_time(&job).await?;

@@ -309,20 +309,19 @@ pub(crate) async fn report_waiting_dead_letters(job: &Job<'_>, report: &mut Repo
 /// Names the source's default policies that the target lacks. They are not copied, because they would apply to its other streams too.
 pub(crate) async fn report_defaults(job: &Job<'_>, report: &mut Report) -> anyhow::Result<()> {
     let Some(live) = job.source.live() else { return Ok(()) };
-    if matches!(live.server.policy_refusal.get(), Some(Fault::Forbidden(_))) {
-        report
-            .left_behind
-            .push("any policies and delayed entries: to see them, the source's user needs +xinfo".to_owned());
-    }
-    if matches!(live.server.field_deadline_refusal.get(), Some(Fault::Forbidden(_))) {
-        report
-            .left_behind
-            .push("any TTLs of hash fields: to see them, the source's user needs +hpttl".to_owned());
+    for (refusal, what, command) in [
+        (&live.server.policy_refusal, "policies and delayed entries", "xinfo"),
+        (&live.server.field_deadline_refusal, "TTLs of hash fields", "hpttl"),
+        (&live.server.member_deadline_refusal, "TTLs of set members", "spttl"),
+    ] {
+        if matches!(refusal.get(), Some(Fault::Forbidden(_))) {
+            report.forbidden.push(format!("any {what}: to see them, the source's user needs +{command}"));
+        }
     }
     let Some(mut defaults) = job.with_retries(async || read::default_policies(&live.server).await).await?
     else {
         report
-            .left_behind
+            .forbidden
             .push("any default policies: to see them, the source's user needs +xdefault|list".to_owned());
         return Ok(());
     };

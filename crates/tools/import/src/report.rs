@@ -2,15 +2,15 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 
+use rivermark_output::gaps::{Gap, Gaps, Incomplete};
 use rivermark_output::human;
 use rivermark_output::result::{self, json};
 use rivermark_types::EntryId;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
-use crate::arguments::Depth;
-use crate::inventory::Inventory;
+use crate::arguments::{Depth, ImportArguments};
+use crate::inventory::{Inventory, OtherKeys};
 use crate::model::{Key, Name, Stream};
 use crate::plan::Conflict;
 use crate::progress::{self, counted};
@@ -54,7 +54,7 @@ pub(crate) struct Findings {
     pub delayed: u64,
     /// Retries whose times the source does not show.
     pub waits: u64,
-    /// What the target cannot take of a queue, and why. Unlike the rest that is left behind, it makes the sides unequal.
+    /// What the target cannot take of a queue, and why.
     pub omission: Option<String>,
     /// The dead-letter streams of its groups that `--match` or `--exclude` leave out.
     pub unselected: BTreeSet<Name>,
@@ -79,17 +79,13 @@ impl Findings {
         }
     }
 
+    /// What is not copied although nothing is missing.
     fn left_behind(&self) -> impl Iterator<Item = String> {
-        let limit = COMMAND_BYTES_MAX >> 20;
-        let large = self
-            .too_large
-            .iter()
-            .map(move |id| format!("entry {id}, which exceeds the limit of {limit} MiB"));
         let max_deleted =
             self.max_deleted.map(|id| format!("max-deleted-entry-id {id}, which exceeds the last id"));
         let unselected =
             self.unselected.iter().map(|name| format!("any dead letters in {name}, which is not selected"));
-        large.chain(max_deleted).chain(unselected).chain(self.omission.clone())
+        max_deleted.into_iter().chain(unselected)
     }
 }
 
@@ -99,10 +95,11 @@ pub(crate) struct Report {
     pub streams: BTreeMap<Key, Findings>,
     /// Streams that could not be copied or read, and why.
     pub failed: BTreeMap<Key, String>,
-    /// Keys and databases that are not copied. Omissions within a stream are in its findings.
+    /// What is not copied although nothing is missing. Omissions within a stream are in its findings.
     pub left_behind: Vec<String>,
-    /// The lists and sorted sets among those.
-    pub queues_left_behind: BTreeSet<Key>,
+    pub others: OtherKeys,
+    /// What a user may not read or write, and the permission that it lacks.
+    pub forbidden: Vec<String>,
     /// As in [`Inventory`].
     pub unselected_queues: BTreeSet<Key>,
     pub has_idle_pattern: bool,
@@ -122,7 +119,7 @@ impl Report {
         Self {
             depth,
             left_behind: inventory.left_behind(),
-            queues_left_behind: inventory.queues.clone(),
+            others: inventory.others.clone(),
             unselected_queues: inventory.unselected_queues.clone(),
             has_idle_pattern: inventory.has_idle_pattern,
             ..Self::default()
@@ -131,7 +128,7 @@ impl Report {
 
     /// Whether the two sides may have different jobs, whatever the verdict is.
     pub fn may_have_different_jobs(&self) -> bool {
-        !self.queues_left_behind.is_empty()
+        self.others.may_hold_jobs()
             || !self.values.queues_only_at_target.is_empty()
             || (self.has_idle_pattern && !self.unselected_queues.is_empty())
             || self.has_pushes
@@ -139,13 +136,6 @@ impl Report {
 
     /// Follows the verdict, where a reader stops.
     pub fn warn_of_queues(&self) {
-        if !self.queues_left_behind.is_empty() {
-            print(&format!(
-                "WARNING: these lists and sorted sets were not copied: {}. If they hold jobs, run the import with --values before you \
-                 start any program at the target.",
-                abbreviate(&self.queues_left_behind)
-            ));
-        }
         if !self.unselected_queues.is_empty() {
             let warning =
                 if self.has_idle_pattern { "WARNING: a --match selects no key, and these" } else { "These" };
@@ -182,10 +172,51 @@ impl Report {
             .collect()
     }
 
-    pub fn has_omissions(&self) -> bool {
-        !self.missing_defaults.is_empty()
-            || !self.unequal_libraries.is_empty()
-            || self.streams.values().any(|found| found.omission.is_some())
+    /// Everything that the target lacks of what is selected.
+    pub fn gaps(&self, arguments: &ImportArguments) -> Gaps {
+        let mut gaps = arguments.gaps();
+        self.others.add_to(&mut gaps);
+        for (key, found) in &self.streams {
+            for id in &found.too_large {
+                gaps.add(Gap::Entries, || {
+                    format!("{key}: entry {id}, which exceeds the limit of {} MiB", COMMAND_BYTES_MAX >> 20)
+                });
+            }
+            if let Some(omission) = &found.omission {
+                gaps.add(Gap::Policies, || format!("{key}: {omission}"));
+            }
+        }
+        for command in &self.missing_defaults {
+            gaps.add(Gap::Policies, || format!("a default policy: {command}"));
+        }
+        for (kind, lines) in [(Gap::Functions, &self.unequal_libraries), (Gap::Permissions, &self.forbidden)]
+        {
+            for line in lines {
+                gaps.add(kind, || line.clone());
+            }
+        }
+        for (key, conflict) in self.left_alone.iter().chain(&self.values.left_alone) {
+            gaps.add(Gap::Keys, || left_alone_line(key, conflict));
+        }
+        for (key, reason) in self.failed.iter().chain(&self.values.failed) {
+            gaps.add(Gap::Keys, || format!("Failed: {key}: {reason}"));
+        }
+        for line in self.differences() {
+            gaps.add(Gap::Keys, || line);
+        }
+        for (key, what) in &self.values.differences {
+            gaps.add(Gap::Keys, || format!("{key}: {what}"));
+        }
+        if let Some(refusal) = &self.values.prune_refusal {
+            gaps.add_many(Gap::Keys, self.values.only_at_target.len() as u64, || refusal.clone());
+        }
+        if self.streams.values().any(|found| found.has_differing_entries) {
+            gaps.advise(Gap::Keys, "To recopy streams whose entries differ, run the import with --replace.");
+        }
+        for kind in [Gap::Entries, Gap::Permissions] {
+            gaps.advise(kind, format!("To go on without that, add --accept {}.", kind.name()));
+        }
+        gaps
     }
 
     fn differences(&self) -> impl Iterator<Item = String> {
@@ -223,7 +254,8 @@ impl Report {
         })
     }
 
-    pub fn print_lists(&self) {
+    /// Prints all but the gaps.
+    pub fn print_lists(&self, gaps: &Gaps) {
         let orphans = self.summarize(
             |found| found.orphans,
             |count| format!("{} whose data is deleted or not copied", counted(count, "pending entry")),
@@ -233,23 +265,16 @@ impl Report {
             |found| found.waits,
             |count| format!("the remaining backoff of {}", counted(count, "job")),
         );
-        let defaults = self.missing_defaults.iter().map(|command| format!("a default policy: {command}"));
         let omissions = self
             .streams
             .iter()
             .flat_map(|(key, found)| found.left_behind().map(move |what| format!("{key}: {what}")));
         let left_behind = Vec::from_iter(
-            self.left_behind
-                .iter()
-                .chain(&self.unequal_libraries)
-                .cloned()
-                .chain(omissions)
-                .chain(orphans)
-                .chain(ids)
-                .chain(waits)
-                .chain(defaults),
+            self.left_behind.iter().cloned().chain(omissions).chain(orphans).chain(ids).chain(waits),
         );
-        self.record(&left_behind);
+        let of_gaps =
+            Gap::ALL.into_iter().filter(|kind| *kind != Gap::Keys).flat_map(|kind| gaps.lines(kind));
+        self.record(&Vec::from_iter(of_gaps.chain(&left_behind).cloned()));
         print_list("Left behind:", left_behind);
         if let Some(example) = self.only_at_target.first() {
             let count = counted(self.only_at_target.len() as u64, "stream");
@@ -275,7 +300,6 @@ impl Report {
             ));
             print("Their retention, if any, now removes imported entries too. See `rivermark policy show`.");
         }
-        self.print_problems();
     }
 
     fn record(&self, left_behind: &[String]) {
@@ -297,51 +321,35 @@ impl Report {
         }));
     }
 
-    fn print_problems(&self) {
-        print_left_alone(&self.left_alone, print);
-        print_values_left_alone(&self.values.left_alone, print);
-        let failed = self.failed.iter().map(|(key, reason)| format!("{key}: {reason}"));
-        print_list("Failed:", failed.chain(value_lines(&self.values.failed)));
-        print_list("Differences:", self.differences().chain(value_lines(&self.values.differences)));
-        if self.streams.values().any(|found| found.has_differing_entries) {
-            print("To recopy streams whose entries differ, run the import with --replace.");
-        }
-    }
-
     /// Prints the result of a check.
-    pub fn conclude(&self) -> Verdict {
-        self.print_lists();
-        let verdict = self.print_verdict();
+    pub fn conclude(&self, arguments: &ImportArguments) -> Verdict {
+        let gaps = self.gaps(arguments);
+        self.print_lists(&gaps);
+        let verdict = self.print_verdict(gaps.conclude(print));
         self.warn_of_queues();
         verdict
     }
 
-    fn print_verdict(&self) -> Verdict {
+    fn print_verdict(&self, concluded: Result<(), Incomplete>) -> Verdict {
         let skipped = self.left_alone.len() + self.failed.len();
         let all = self.streams.len() + skipped;
         let values = self.values.count + self.values.unequal();
-        match (self.differences().count() + skipped, self.values.unequal()) {
-            _ if let Some(refusal) = &self.values.prune_refusal => {
-                print(&format!("Not equal: {refusal}"));
-                Verdict::Different
-            }
-            _ if all == 0 && values == 0 && self.values.pruned == 0 => {
+        let Err(incomplete) = concluded else {
+            if all == 0 && values == 0 && self.values.pruned == 0 {
                 print("No streams found. Check the address of the source, --db and --exclude.");
-                Verdict::Unfinished
+                return Verdict::Unfinished;
             }
-            (0, 0) if self.has_omissions() => {
-                print(&format!("Not equal: copied {}, but not what is listed as left behind", self.totals()));
-                Verdict::Different
-            }
-            (0, 0) => {
-                let caveat = match self.depth {
-                    Depth::Sample if values > 0 => " (only a sample was compared with the target)",
-                    Depth::Sample => " (only a sample of the entries was compared)",
-                    Depth::Full => "",
-                };
-                print(&format!("Equal: {}{caveat}", self.totals()));
-                Verdict::Equal
-            }
+            let caveat = match self.depth {
+                Depth::Sample if values > 0 => " (only a sample was compared with the target)",
+                Depth::Sample => " (only a sample of the entries was compared)",
+                Depth::Full => "",
+            };
+            print(&format!("Equal: {}{caveat}", self.totals()));
+            return Verdict::Equal;
+        };
+        match (self.differences().count() + skipped, self.values.unequal()) {
+            _ if let Some(refusal) = &self.values.prune_refusal => print(&format!("Not equal: {refusal}")),
+            (0, 0) => print(&format!("Not equal: copied {}, but {incomplete}", self.totals())),
             (unequal, unequal_values) => {
                 let of_values = (values > 0)
                     .then(|| format!(", {} of {}", human::count(unequal_values), counted(values, "value")));
@@ -350,14 +358,10 @@ impl Report {
                     counted(all as u64, "stream"),
                     of_values.unwrap_or_default()
                 ));
-                Verdict::Different
             }
         }
+        Verdict::Different
     }
-}
-
-fn value_lines(values: &BTreeMap<Key, impl Display>) -> impl Iterator<Item = String> {
-    values.iter().take(VALUES_NAMED).map(|(key, what)| format!("{key}: {what}")).chain(unnamed(values.len()))
 }
 
 fn unnamed(values: usize) -> Option<String> {
@@ -376,9 +380,13 @@ pub(crate) fn print_left_alone<'a>(
     output: fn(&str),
 ) {
     for (key, conflict) in keys {
-        let advice = if conflict.is_replaceable() { "add --replace" } else { "delete it at the target" };
-        output(&format!("Left alone: {key}: {conflict}. To overwrite it, {advice}."));
+        output(&left_alone_line(key, conflict));
     }
+}
+
+fn left_alone_line(key: &Key, conflict: &Conflict) -> String {
+    let advice = if conflict.is_replaceable() { "add --replace" } else { "delete it at the target" };
+    format!("Left alone: {key}: {conflict}. To overwrite it, {advice}.")
 }
 
 pub(crate) fn abbreviate(keys: &BTreeSet<Key>) -> String {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, ServerError, Value, cmd};
+use rivermark_commands::value::ValueType;
 use rivermark_types::{Slot, versions};
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
@@ -72,6 +73,8 @@ pub(crate) struct Server {
     pub policy_refusal: std::cell::OnceCell<Fault>,
     /// The same for HPTTL.
     pub field_deadline_refusal: std::cell::OnceCell<Fault>,
+    /// The same for SPTTL.
+    pub member_deadline_refusal: std::cell::OnceCell<Fault>,
     /// Cleared once it has refused MEMORY USAGE.
     pub has_memory_usage: Cell<bool>,
 }
@@ -94,6 +97,7 @@ impl Server {
             policy_refusal: std::cell::OnceCell::new(),
             has_memory_usage: Cell::new(true),
             field_deadline_refusal: std::cell::OnceCell::new(),
+            member_deadline_refusal: std::cell::OnceCell::new(),
         }
     }
 
@@ -140,9 +144,16 @@ impl Server {
             >= Some(version)
     }
 
-    pub fn may_have_field_deadlines(&self) -> bool {
-        let is_too_old = self.is_rivermark() && !self.is_at_least(versions::FIELD_DEADLINES);
-        !is_too_old && self.field_deadline_refusal.get().is_none()
+    /// Whether the members of a value of this type may expire. Those of a set can since Redis 8.12.
+    pub fn may_have_deadlines(&self, kind: ValueType) -> bool {
+        match kind {
+            ValueType::Hash => {
+                let is_too_old = self.is_rivermark() && !self.is_at_least(versions::FIELD_DEADLINES);
+                !is_too_old && self.field_deadline_refusal.get().is_none()
+            }
+            ValueType::Set => !self.is_rivermark() && self.member_deadline_refusal.get().is_none(),
+            ValueType::String | ValueType::List | ValueType::SortedSet => false,
+        }
     }
 
     pub fn user(&self) -> &str {

@@ -8,6 +8,7 @@ use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use rivermark_output::gaps::Gap;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::sleep;
 
@@ -18,7 +19,7 @@ use crate::job::{Job, ensure_nothing_lost};
 use crate::mirror::{Mirror, Pass};
 use crate::model::Key;
 use crate::plan::Conflict;
-use crate::progress::{Counts, counted, note, stdin_lines, time};
+use crate::progress::{Counts, counted, fail, note, stdin_lines, time};
 use crate::report::{
     Report, STRANDED, Verdict, abbreviate, print, print_left_alone, print_values_left_alone,
 };
@@ -55,13 +56,14 @@ pub(crate) async fn check_only(job: &Job<'_>, depth: Depth) -> anyhow::Result<Ve
         "the source changed during the check: {}. Run the check again",
         job.source.last_event()
     );
-    Ok(complete(job, &listed, report).await?.conclude())
+    Ok(complete(job, &listed, report).await?.conclude(job.arguments))
 }
 
 pub(crate) async fn copy_once(job: &Job<'_>) -> anyhow::Result<Verdict> {
-    let mut import = Import::copy(job).await?;
+    let Some(inventory) = admit(job).await? else { return Ok(Verdict::Different) };
+    let mut import = Import::copy(job, inventory).await?;
     Ok(match import.finish(Duration::ZERO).await? {
-        FinishResult::Checked(report) => report.conclude(),
+        FinishResult::Checked(report) => report.conclude(job.arguments),
         FinishResult::StillChanging(streams) => {
             print_left_alone(&import.mirror.left_alone(), print);
             print_values_left_alone(&import.values.left_alone(), print);
@@ -74,13 +76,14 @@ pub(crate) async fn copy_once(job: &Job<'_>) -> anyhow::Result<Verdict> {
 }
 
 pub(crate) async fn follow(job: &Job<'_>) -> anyhow::Result<Verdict> {
-    let mut import = Import::copy(job).await?;
+    let Some(inventory) = admit(job).await? else { return Ok(Verdict::Different) };
+    let mut import = Import::copy(job, inventory).await?;
     let mut enter = stdin_lines(job.arguments.finish_when_idle.is_none());
     loop {
         import.follow_until_switch(&mut enter).await?;
         match import.finish(QUIET_PERIOD).await? {
             FinishResult::Checked(report) => {
-                let verdict = report.conclude();
+                let verdict = report.conclude(job.arguments);
                 if verdict == Verdict::Equal && !report.may_have_different_jobs() {
                     print(&format!("Start producers and consumers on {}.", job.target.address()));
                 }
@@ -91,6 +94,28 @@ pub(crate) async fn follow(job: &Job<'_>) -> anyhow::Result<Verdict> {
             }
         }
     }
+}
+
+/// Names the keys that would be left behind. Returns `None` if there are values, and no flag says what to do with them.
+async fn admit(job: &Job<'_>) -> anyhow::Result<Option<Inventory>> {
+    let inventory = discover::inventory(job).await?;
+    let mut gaps = job.arguments.gaps();
+    inventory.others.add_to(&mut gaps);
+    if job.arguments.streams_only {
+        return Ok(Some(inventory));
+    }
+    if gaps.count(Gap::Values) > 0
+        && let Err(incomplete) = gaps.conclude(print)
+    {
+        fail(&format!(
+            "nothing was copied, because the import would have {incomplete}. Add --values or --streams-only"
+        ));
+        return Ok(None);
+    }
+    for line in gaps.lines(Gap::Types) {
+        note(&format!("Rivermark cannot store {line}."));
+    }
+    Ok(Some(inventory))
 }
 
 enum FinishResult {
@@ -123,9 +148,8 @@ struct Import<'a> {
 
 impl<'a> Import<'a> {
     /// Makes the first pass.
-    async fn copy(job: &'a Job<'a>) -> anyhow::Result<Self> {
+    async fn copy(job: &'a Job<'a>, mut inventory: Inventory) -> anyhow::Result<Self> {
         let start = Instant::now();
-        let mut inventory = discover::inventory(job).await?;
         let streams = std::mem::take(&mut inventory.streams);
         let values = std::mem::take(&mut inventory.values);
         let generation = job.source.epoch().generation;
@@ -399,10 +423,10 @@ impl<'a> Import<'a> {
             pruning.finish(job, &mut report.values, self.values.has_switched).await?;
         }
         // A queue may have been empty when the import began.
-        if let Some(live) = job.source.live().filter(|_| job.arguments.follow && !job.copies_values())
-            && let Some(queues) = job.with_retries(async || discover::queues(job, live).await).await?
-        {
-            report.queues_left_behind = queues;
+        if let Some(live) = job.source.live().filter(|_| !job.arguments.streams_only) {
+            let skipped = &report.values.skipped;
+            report.others =
+                job.with_retries(async || discover::retake_inventory(job, live, skipped).await).await?.others;
         }
         let mut report = complete(job, &listed, report).await?;
         queues::suspension::resume(job, &mut report).await?;

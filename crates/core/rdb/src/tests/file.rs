@@ -61,6 +61,34 @@ fn a_stream_in_a_file_equals_its_payload() {
 }
 
 #[test]
+fn the_types_of_redis_8_12_and_valkey_9_2_are_named_and_skipped() {
+    let kinds = |header: &[u8], record: &[u8]| {
+        let file = with_checksum(&[header, record, b"\0\x01k\x01v\xff"].concat());
+        let kind = |record: &Record| if let Value::Other(kind) = record.value { kind } else { "value" };
+        Vec::from_iter(records(&file).expect("it is readable").iter().map(kind))
+    };
+    let set = "set with expiring members";
+    assert_eq!(kinds(b"REDIS0017", b"\xf1\0\x01b\x01v"), ["value", "value"]);
+    assert_eq!(kinds(b"REDIS0017", b"\x21\x01b\x40\x80\x03abc"), ["bitmap", "value"]);
+    assert_eq!(kinds(b"REDIS0017", b"\x22\x01sdeadline\x03abc"), [set, "value"]);
+    assert_eq!(kinds(b"REDIS0017", b"\x23\x01sdeadline\x02\0\x01a\x41\x01\xc0\x07"), [set, "value"]);
+    assert_eq!(kinds(b"VALKEY081", b"\x17\x01p\x02\x01a\x01\x01f\x01v\x01b\0"), ["pathhash", "value"]);
+}
+
+#[test]
+fn a_newer_or_a_compressed_file_is_named_as_such() {
+    for (header, newer) in
+        [(b"REDIS0017", None), (b"REDIS0018", Some(18)), (b"VALKEY081", None), (b"VALKEY082", Some(82))]
+    {
+        let file = with_checksum(&[&header[..], b"\xff"].concat());
+        assert_eq!(scan(&file[..], file.len() as u64, drop).expect("it is empty").newer_version, newer);
+    }
+    let refusal = |file: &[u8]| records(file).unwrap_err().to_string();
+    assert!(refusal(b"REDIS0018\x63").contains("RDB version 18 is newer"));
+    assert!(refusal(b"VCS\x01\x02\0\x01\x28\xb5").contains("compressed with zstd"));
+}
+
+#[test]
 fn every_flipped_bit_and_truncation_is_detected() {
     let file = with_checksum(&file(RARE_RECORDS, SMALL));
     for end in 9..file.len() {

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivermark_output::human;
-use rivermark_protocol::commands::table::find_absent;
+use rivermark_output::{human, printable};
+use rivermark_protocol::commands::table::{find, is_absent};
 
 use crate::fault::{Result, if_supported};
 use crate::job::Job;
@@ -11,7 +11,7 @@ use crate::progress::note;
 use crate::server::Fields;
 
 /// Replicas, operators and the import itself send the commands that begin like this.
-const NOT_FROM_PROGRAMS: [&str; 6] = ["psync", "sync", "replconf", "migrate", "cluster|", "module|"];
+const NOT_FROM_PROGRAMS: [&str; 7] = ["psync", "sync", "replconf", "migrate", "spttl", "cluster|", "module|"];
 
 pub(crate) async fn warn(job: &Job<'_>) -> Result<()> {
     let Some(live) = job.source.live() else { return Ok(()) };
@@ -29,7 +29,7 @@ pub(crate) async fn warn(job: &Job<'_>) -> Result<()> {
     if !counts.is_empty() {
         note(&format!(
             "Warning: the source has served commands that Rivermark does not have: {}. Programs that still send them will get errors.",
-            human::command_counts(counts)
+            human::command_counts(counts.iter().map(|(name, calls)| (name.as_str(), *calls)))
         ));
     }
     Ok(())
@@ -40,12 +40,14 @@ pub(super) fn calls(statistics: &str) -> Option<u64> {
     statistics.strip_prefix("calls=")?.split(',').next()?.parse().ok()
 }
 
-fn missing(info: &Fields) -> impl Iterator<Item = (&'static str, u64)> {
+fn missing(info: &Fields) -> impl Iterator<Item = (String, u64)> {
     info.iter().filter_map(|(field, statistics)| {
-        let name = find_absent(field.strip_prefix("cmdstat_")?.as_bytes())?;
+        let name = field.strip_prefix("cmdstat_")?.to_ascii_lowercase();
+        // A newer source has commands that no table knows.
+        let is_missing = is_absent(name.as_bytes()) || find(name.split('|').next()?.as_bytes()).is_none();
         let calls = calls(statistics)?;
         let is_from_program = !NOT_FROM_PROGRAMS.iter().any(|prefix| name.starts_with(prefix));
-        (calls > 0 && is_from_program).then_some((name, calls))
+        (is_missing && calls > 0 && is_from_program).then(|| (printable(name.as_bytes()), calls))
     })
 }
 
@@ -55,10 +57,19 @@ mod tests {
 
     #[test]
     fn only_the_missing_commands_of_programs_count() {
-        let rows =
-            [("get", 9), ("geoadd", 3), ("JSON.SET", 2), ("sort", 0), ("psync", 1), ("cluster|meet", 1)];
+        let rows = [
+            ("get", 9),
+            ("geoadd", 3),
+            ("JSON.SET", 2),
+            ("sort", 0),
+            ("sexpire", 4),
+            ("psync", 1),
+            ("cluster|meet", 1),
+        ];
         let info =
             rows.map(|(name, calls)| (format!("cmdstat_{name}"), format!("calls={calls},usec=5"))).into();
-        assert_eq!(missing(&info).collect::<Vec<_>>(), [("json.set", 2), ("geoadd", 3)]);
+        let expected =
+            [("json.set", 2), ("geoadd", 3), ("sexpire", 4)].map(|(name, calls)| (name.to_owned(), calls));
+        assert_eq!(missing(&info).collect::<Vec<_>>(), expected);
     }
 }

@@ -13,6 +13,7 @@ use anyhow::ensure;
 use redis::{Arg, Cmd};
 use rivermark_inspect::{Id, SavedEntry, Text};
 use rivermark_output::human;
+use rivermark_output::shell::{quote, redis_word};
 use rivermark_types::EntryId;
 
 use crate::fault::{Fault, Result};
@@ -88,7 +89,7 @@ impl SavedFiles {
         ensure!(
             directory_of(&paths[0]).is_dir(),
             "the directory of {} does not exist: create it, or change --save",
-            paths[0].display()
+            quote(&paths[0])
         );
         for section in
             [Section::Entries, Section::OlderEntries, Section::Values, Section::Members, Section::Groups]
@@ -97,7 +98,7 @@ impl SavedFiles {
             ensure!(
                 !path.exists(),
                 "{} exists, and may be the only copy of its data: give --save a new name",
-                path.display()
+                quote(&path)
             );
         }
         Ok(Self {
@@ -172,7 +173,7 @@ impl SavedFiles {
     /// One message for each file.
     pub fn describe(&self) -> Vec<String> {
         let line = |(section, file): (&Section, &SavedFile)| {
-            let path = file.path.display();
+            let path = quote(&file.path);
             match section {
                 Section::Entries => format!(
                     "Saved {} that only the target had. To add them to a cluster: rivermark add '*' --saved --file {path}",
@@ -243,7 +244,7 @@ fn directory_of(path: &Path) -> &Path {
 fn cannot_write(path: &Path, error: &io::Error) -> Fault {
     Fault::Stopped(format!(
         "cannot write {}: {error}. Nothing was deleted without being saved. Name another file with --save",
-        path.display()
+        quote(path)
     ))
 }
 
@@ -251,9 +252,7 @@ pub(crate) fn line(command: &Cmd) -> String {
     let mut words = Vec::new();
     for argument in command.args_iter() {
         let Arg::Simple(bytes) = argument else { continue };
-        let escaped = bytes.escape_ascii().to_string();
-        let needs_quotes = escaped.is_empty() || escaped.contains([' ', '\\']);
-        words.push(if needs_quotes { format!("\"{escaped}\"") } else { escaped });
+        words.push(redis_word(bytes));
     }
     words.join(" ") + "\n"
 }

@@ -6,6 +6,7 @@ use std::hash::{Hash, Hasher};
 
 use redis::Value;
 use rivermark_commands::policy::is_dead_letter_stream;
+use rivermark_output::shell::quote_for_redis;
 use rivermark_types::glob::{glob_matches, is_literal};
 
 use super::{ApproxTime, Info, Key, Name, bytes, count, integer};
@@ -243,13 +244,13 @@ impl DefaultPolicy {
 /// The command that sets it.
 impl fmt::Display for DefaultPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "XDEFAULT SET {}", self.pattern)?;
+        write!(f, "XDEFAULT SET {}", quote_for_redis(&self.pattern.0))?;
         if self.options.is_empty() {
             return f.write_str(" RETAIN-AGE 0");
         }
         self.options
             .iter()
-            .try_for_each(|(name, value)| write!(f, " {} {}", name.to_uppercase(), Name(value.clone())))
+            .try_for_each(|(name, value)| write!(f, " {} {}", name.to_uppercase(), quote_for_redis(value)))
     }
 }
 

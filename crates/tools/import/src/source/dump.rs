@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use rivermark_output::human;
+use rivermark_output::shell::quote;
 use rivermark_rdb::{EntriesRead, FileError, FileInfo, NodeLocation, Record, Value};
 use rivermark_types::UnixMillis;
 
@@ -44,7 +45,7 @@ pub(crate) fn is_file(source: &str) -> bool {
     let has_header = || {
         let mut header = [0; 5];
         let read = File::open(source).and_then(|mut file| file.read_exact(&mut header));
-        read.is_ok() && [b"REDIS", b"VALKE"].contains(&&header)
+        read.is_ok() && ([b"REDIS", b"VALKE"].contains(&&header) || header.starts_with(b"VCS"))
     };
     !source.contains("://")
         && (source.starts_with(['/', '.', '~'])
@@ -59,7 +60,7 @@ impl Dump {
     pub fn open(arguments: &ImportArguments, databases: &Databases) -> anyhow::Result<Self> {
         let path =
             rivermark_input::path::expand(PathBuf::from(&arguments.source)).map_err(anyhow::Error::msg)?;
-        let name = path.display();
+        let name = quote(&path);
         ensure!(!arguments.follow, "{name} is a file, which does not change: remove --follow");
         let metadata = path.metadata().with_context(|| format!("cannot read {name}"))?;
         ensure!(
@@ -77,8 +78,8 @@ impl Dump {
             match value {
                 _ if !databases.selects(key.database) => drop(inventory.other_databases.insert(key.database)),
                 _ if !arguments.selects(&key.name.0) => {}
+                Value::Plain(_) | Value::Other(_) if has_expired(deadline) => {}
                 Value::Other(kind) => inventory.add_other(key, kind),
-                Value::Plain(_) if has_expired(deadline) => {}
                 Value::Plain(location) if arguments.values => {
                     values.insert(key, StoredValue { location, deadline });
                 }
@@ -94,7 +95,7 @@ impl Dump {
         };
         let info =
             rivermark_rdb::scan(BufReader::with_capacity(READ_BUFFER_BYTES, &file), metadata.len(), visit)
-                .map_err(|error| anyhow!("{name} {error}. {}", advice(&error)))?;
+                .map_err(|error| anyhow!("{name} {error}. {}", advice(&error, &name)))?;
         if let Some(saved) = info.saved {
             let age = time((local_ms() - approx_time(saved).ms).max(0) as f64 / 1000.0);
             note(&format!("The file was saved {age} ago, and does not contain later writes."));
@@ -213,8 +214,12 @@ fn has_expired(deadline: Option<ApproxTime>) -> bool {
     deadline.is_some_and(|deadline| deadline.ms <= local_ms())
 }
 
-fn advice(error: &FileError) -> &'static str {
-    match error {
+/// `file` is quoted for a shell.
+fn advice(error: &FileError, file: &str) -> String {
+    let advice = match error {
+        FileError::Compressed { codec } => {
+            return format!("Decompress it first: tail -c +8 < {file} | {codec} -d > plain.rdb");
+        }
         FileError::NotRdb => {
             "If it is compressed, decompress it first. For a Rivermark backup, use `rivermark restore`. For an \
              append-only file, start a redis-server on a copy of it, and import from there"
@@ -226,5 +231,6 @@ fn advice(error: &FileError) -> &'static str {
         FileError::UnknownType { .. } | FileError::AppendOnly => {
             "Start a redis-server on a copy of the data directory, and import from there"
         }
-    }
+    };
+    advice.to_owned()
 }

@@ -21,7 +21,7 @@ pub(crate) struct Functions {
     /// The source's generation at the last update.
     generation: u64,
     /// What the users may not copy.
-    left_behind: Vec<String>,
+    forbidden: Vec<String>,
     differences: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ impl Functions {
     }
 
     pub fn add_to(&self, report: &mut Report) {
-        report.left_behind.extend_from_slice(&self.left_behind);
+        report.forbidden.extend_from_slice(&self.forbidden);
         report.unequal_libraries.clone_from(&self.differences);
     }
 
@@ -51,7 +51,7 @@ impl Functions {
             return Ok(next);
         }
         let Some(present) = if_supported(libraries(&job.target).await)? else {
-            next.left_behind.push(
+            next.forbidden.push(
                 "the functions: the target must be Rivermark 0.5 or later, and its user needs +function"
                     .to_owned(),
             );
@@ -90,7 +90,7 @@ impl Functions {
         }
         let found = if_supported(libraries(source).await)?;
         if found.is_none() && has_libraries == Some(true) {
-            self.left_behind
+            self.forbidden
                 .push("the functions: to see them, the source's user needs +function|list".to_owned());
         }
         Ok(found)

@@ -51,7 +51,7 @@ pub(super) async fn values(
             Ok(Comparison::Equal) => found.count += 1,
             Ok(Comparison::Different(what)) => drop(found.differences.insert(key.clone(), what)),
             Ok(Comparison::Missing) => drop(missing.insert(key.clone())),
-            Ok(Comparison::Skipped) => {}
+            Ok(Comparison::Skipped) => drop(found.skipped.insert(key.clone())),
             Err(reason) => drop(found.failed.insert(key.clone(), reason)),
         }
     }

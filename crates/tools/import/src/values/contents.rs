@@ -204,7 +204,7 @@ impl Contents {
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
     Nothing,
-    /// A stream, a type that Rivermark lacks, or a hash that the source still lists although all its fields have expired.
+    /// A stream, a type that Rivermark lacks, or a hash or a set that the source still lists although all its members have expired.
     OtherType,
     Value(Contents),
 }
@@ -212,7 +212,8 @@ pub(crate) enum Found {
 impl Found {
     /// For a key that a source has listed.
     pub(super) fn at_source(contents: Contents) -> Self {
-        let if_empty = if contents.kind == Kind::Hash { Self::OtherType } else { Self::Nothing };
+        let if_empty =
+            if matches!(contents.kind, Kind::Hash | Kind::Set) { Self::OtherType } else { Self::Nothing };
         contents.complete().map_or(if_empty, Self::Value)
     }
 

@@ -13,6 +13,8 @@ pub(crate) struct ValueFindings {
     pub differences: BTreeMap<Key, &'static str>,
     pub failed: BTreeMap<Key, String>,
     pub left_alone: BTreeMap<Key, Conflict>,
+    /// The keys in which the source has no value that can be copied, although it lists them.
+    pub skipped: BTreeSet<Key>,
     pub only_at_target: BTreeSet<Key>,
     /// The lists and sorted sets among those.
     pub queues_only_at_target: BTreeSet<Key>,

@@ -157,24 +157,36 @@ impl<'a> ServerSide<'a> {
         ServerPages { side: self, key, kind, cursor: Some(b"0".to_vec()), position: 0, count: 1 }
     }
 
-    async fn with_deadlines(self, key: &Key, fields: Vec<Member>) -> Result<Vec<Member>> {
-        if fields.is_empty() || !self.server.may_have_field_deadlines() {
-            return Ok(fields);
+    async fn with_deadlines(self, key: &Key, kind: Kind, members: Vec<Member>) -> Result<Vec<Member>> {
+        if members.is_empty() || !self.server.may_have_deadlines(kind) {
+            return Ok(members);
         }
-        match self.server.query_timed(key, times_to_live(key, &fields)).await {
-            Ok((now, reply)) => add_deadlines(fields, now, reply),
+        let members = match self.server.query_timed(key, times_to_live(key, kind, &members)).await {
+            Ok((now, reply)) => add_deadlines(members, now, reply)?,
             Err(fault) if fault.is_about_command() => {
-                let _ = self.server.field_deadline_refusal.set(fault);
-                Ok(fields)
+                let Server { field_deadline_refusal, member_deadline_refusal, .. } = self.server;
+                let _ = if kind == Kind::Set { member_deadline_refusal } else { field_deadline_refusal }
+                    .set(fault);
+                members
             }
-            Err(fault) => Err(fault),
+            Err(fault) => return Err(fault),
+        };
+        if self.is_source && kind == Kind::Set && members.iter().any(|member| member.deadline.is_some()) {
+            return Err(Fault::StreamRefused(
+                "members of the set expire, and would stay for ever in a copy. Remove their deadlines with SPERSIST, or skip the key \
+                 with --exclude"
+                    .to_owned(),
+            ));
         }
+        Ok(members)
     }
 }
 
-pub(super) fn times_to_live(key: &Key, fields: &[Member]) -> Cmd {
-    let mut command = key.command("HPTTL");
-    command.arg("FIELDS").arg(fields.len());
+/// For the fields of a hash, or the members of a set.
+pub(super) fn times_to_live(key: &Key, kind: Kind, fields: &[Member]) -> Cmd {
+    let (name, option) = if kind == Kind::Set { ("SPTTL", "MEMBERS") } else { ("HPTTL", "FIELDS") };
+    let mut command = key.command(name);
+    command.arg(option).arg(fields.len());
     for field in fields {
         command.arg(&field.name);
     }
@@ -236,8 +248,7 @@ impl ServerPages<'_, '_> {
         }
         let fitting = (job.page_bytes() * page.len()).checked_div(size).unwrap_or(PAGE_MEMBERS_MAX);
         self.count = fitting.clamp(1, (4 * self.count).min(PAGE_MEMBERS_MAX));
-        let page =
-            if self.kind == Kind::Hash { self.side.with_deadlines(self.key, page).await? } else { page };
+        let page = self.side.with_deadlines(self.key, self.kind, page).await?;
         self.cursor = next;
         self.position += page.len();
         Ok(Some(page))

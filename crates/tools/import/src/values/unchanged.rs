@@ -69,14 +69,14 @@ impl<'k> Read<'k, '_> {
     }
 }
 
-/// Leaves out the hashes whose deadlines are in doubt.
+/// Leaves out the hashes and sets whose deadlines are in doubt.
 async fn with_field_deadlines<'k, 'o>(source: &Server, read: Vec<Read<'k, 'o>>) -> Result<Vec<Read<'k, 'o>>> {
-    if !source.may_have_field_deadlines() {
-        return Ok(read);
-    }
     let (hashes, mut known): (Vec<_>, Vec<_>) =
-        read.into_iter().partition(|it| it.contents.kind == Kind::Hash);
-    let requests = hashes.iter().map(|hash| (hash.key, [times_to_live(hash.key, &hash.members)]));
+        read.into_iter().partition(|it| source.may_have_deadlines(it.contents.kind));
+    if hashes.is_empty() {
+        return Ok(known);
+    }
+    let requests = hashes.iter().map(|it| (it.key, [times_to_live(it.key, it.contents.kind, &it.members)]));
     let (now, replies) = source.query_each(requests.collect()).await?;
     for (hash, reply) in hashes.into_iter().zip(replies) {
         if let Some([reply]) = reply

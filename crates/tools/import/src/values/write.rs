@@ -21,7 +21,7 @@ pub(crate) async fn value(
     source: &Contents,
     target: Option<&Contents>,
 ) -> Result<Option<Fingerprint>> {
-    if source.fingerprint.expiring.is_some() && !writer.job.target.may_have_field_deadlines() {
+    if source.fingerprint.expiring.is_some() && !writer.job.target.may_have_deadlines(Kind::Hash) {
         return Err(Fault::StreamRefused(
             "its fields expire, but the target refuses HPTTL. Finish the target's upgrade, or allow the command, and start again".to_owned(),
         ));
