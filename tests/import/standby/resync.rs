@@ -1,6 +1,6 @@
 //! What `--resync` saves and refuses, and the other checks before a follower starts.
 
-use super::{follow, tool};
+use super::{follow, run_tool, tool};
 use crate::import::client::{Client, fields, number};
 use crate::import::program::import;
 use crate::import::queues::{policy, two_clusters};
@@ -122,7 +122,8 @@ fn a_promotion_lists_the_temporary_names() {
     source.run("XADD a 1 was a");
     drop(follow(&source, &target, ""));
     begin_swap(&mut target);
-    let printed = tool(&clusters[1], "promote");
+    assert_eq!(run_tool(&clusters[1], "promote").status.code(), Some(1));
+    let printed = tool(&clusters[1], "promote --accept incomplete-copy");
     assert!(printed.contains("a:1:rivermark-swap in database 0"), "{printed}");
 }
 
@@ -132,7 +133,7 @@ fn failing_back_does_not_leave_out_a_stream_because_of_its_temporary_name() {
     east.run("XADD a 1 was a; XADD b 1 was b");
     drop(follow(&east, &west, "--match ?"));
     begin_swap(&mut west);
-    tool(&clusters[1], "promote");
+    tool(&clusters[1], "promote --accept incomplete-copy");
 
     let file = clusters[0].data().with_extension("saved").display().to_string();
     let options = format!("--standby --resync --match ? --save {file}");

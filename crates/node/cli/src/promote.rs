@@ -7,6 +7,7 @@ use clap::Args;
 use rivermark_import::TEMPORARY_SUFFIX;
 use rivermark_input::ConnectionArguments;
 use rivermark_inspect::{CommandReply, ListRequest, Listing, StreamColumn, StreamRow, Text};
+use rivermark_output::gaps::{Gap, Gaps};
 use rivermark_output::result::{self, json};
 use rivermark_output::{human, say, say_err};
 
@@ -19,6 +20,9 @@ pub struct PromoteArguments {
     /// Promote even if the copy is incomplete, or the standby's time is ahead
     #[arg(long)]
     force: bool,
+    /// Exit with 0 although the copy is incomplete: incomplete-copy. --force does so too
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = Gap::one_of(&[Gap::IncompleteCopy]))]
+    accept: Vec<Gap>,
     #[command(flatten)]
     connection: ConnectionArguments,
 }
@@ -34,35 +38,53 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
         };
         say!("The cluster is promoted: it accepts writes, and its queues are resumed.");
         result::record(json!({ "complete_at_ms": (complete_at > 0).then_some(complete_at) }));
+        let mut gaps = Gaps::default();
+        gaps.accept(arguments.accept.iter().copied().chain(arguments.force.then_some(Gap::IncompleteCopy)));
+        let mut is_one_instant = false;
         if complete_at == 0 {
-            say!("The copy was incomplete, so data of any age may be missing.");
+            gaps.add(Gap::IncompleteCopy, || {
+                "The copy was incomplete, so data of any age may be missing.".to_owned()
+            });
         } else {
             say!(
                 "It has every write that the source acknowledged before {} UTC ({complete_at} ms), \
                  except to keys that the follower's --match, --exclude or --db left out. Those are missing or out of date.",
                 human::utc(complete_at)
             );
-            if let Err(error) = report_copy_by_key(client).await {
-                say_err!(
+            match report_copy_by_key(client).await {
+                Ok(is_copied_by_key) => is_one_instant = !is_copied_by_key,
+                Err(error) => say_err!(
                     "rivermark: warning: cannot find out whether the copy is one instant of the source. To learn that, run this \
-                     command again once the nodes run this release, as a user who may run XSTANDBY INFO. The node said: {error:#}"
-                );
+                     command again as a user who may run XSTANDBY INFO. The node said: {error:#}"
+                ),
             }
         }
         say!(
             "Keep all programs away from the old site. When it is back, run `rivermark import --standby --resync` towards it."
         );
-        if let Err(error) = report_temporary_names(client).await {
-            say_err!(
-                "rivermark: warning: cannot look for streams whose names end in {TEMPORARY_SUFFIX}: {error:#}"
-            );
+        // Only a copy that was made key by key has such names.
+        if let Err(error) = find_temporary_names(client, &mut gaps).await
+            && !is_one_instant
+        {
+            gaps.add(Gap::IncompleteCopy, || {
+                format!("cannot look for streams whose names end in {TEMPORARY_SUFFIX}: {error:#}")
+            });
         }
-        Ok(Verdict::Done)
+        match gaps.conclude(|line| say!("{line}")) {
+            Ok(()) => Ok(Verdict::Done),
+            Err(incomplete) => {
+                result::fail(&format!(
+                    "the cluster is promoted, but has {incomplete}. To accept that, add --accept incomplete-copy"
+                ));
+                Ok(Verdict::Failed)
+            }
+        }
     })
 }
 
-/// Warns of a copy that was made key by key. It asks after the promotion, because a follower can switch to points until then.
-async fn report_copy_by_key(client: &Client) -> anyhow::Result<()> {
+/// Warns of a copy that was made key by key. That is no gap, because it lacks only some of the last writes. The function asks after
+/// the promotion, because a follower can switch to points until then.
+async fn report_copy_by_key(client: &Client) -> anyhow::Result<bool> {
     let command = ["XSTANDBY", "INFO"].map(Text::of).into();
     let CommandReply::Numbers(info) = send(client, 0, command).await? else {
         bail!("the node's reply has no fields")
@@ -76,25 +98,26 @@ async fn report_copy_by_key(client: &Client) -> anyhow::Result<()> {
              keys before you start your programs."
         );
     }
-    Ok(())
+    Ok(is_copied_by_key)
 }
 
-async fn report_temporary_names(client: &Client) -> anyhow::Result<()> {
+async fn find_temporary_names(client: &Client, gaps: &mut Gaps) -> anyhow::Result<()> {
     let pattern = Some(Text::of(format!("*{TEMPORARY_SUFFIX}")));
     let request: ListRequest<StreamColumn> = ListRequest { pattern, ..ListRequest::default() };
     let listing: Listing<StreamRow> = client.ask(&request.path()).await?;
     result::record(json!({ "temporary_names": listing.matched }));
-    if listing.matched > 0 {
-        say!(
-            "The follower was interrupted while streams swapped names. Replace these temporary names with RENAMENX:"
-        );
-    }
     for row in &listing.rows {
-        say!("  {} in database {}", row.stream, row.db);
+        gaps.add(Gap::IncompleteCopy, || format!("{} in database {}", row.stream, row.db));
     }
     let unlisted = listing.matched.saturating_sub(listing.rows.len() as u64);
     if unlisted > 0 {
-        say!("  and {} more", human::count(unlisted));
+        gaps.add(Gap::IncompleteCopy, || format!("and {} more", human::count(unlisted)));
+    }
+    if listing.matched > 0 {
+        gaps.advise(
+            Gap::IncompleteCopy,
+            "The follower was interrupted while streams swapped names. Replace these temporary names with RENAMENX.",
+        );
     }
     ensure!(listing.gaps.is_empty(), "a shard has not answered");
     Ok(())
