@@ -23,7 +23,7 @@ use crate::final_checks::get_json;
 use crate::ledger::{self, Ledger};
 use crate::operator::operator;
 use crate::ranges;
-use crate::restore::{Restorer, matching, plain_keys};
+use crate::restore::{ACCEPT, Restorer, matching, plain_keys};
 use crate::world::note;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(400);
@@ -230,7 +230,8 @@ impl Archiver<'_> {
         let directory = self.archive.to_directory()?;
         let path = directory.as_ref().to_string_lossy();
         let names = plain_keys(latest);
-        let arguments = [&["--archive", &path, "--into", RESTORED_PREFIX][..], &matching(&names)].concat();
+        let arguments =
+            [&["--archive", &path, "--into", RESTORED_PREFIX][..], &ACCEPT, &matching(&names)].concat();
         self.restorer
             .run(&arguments)
             .await

@@ -41,7 +41,7 @@ const PAUSE_MS_MAX: RangeInclusive<u64> = 700..=10_000;
 /// connections.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 pub const RESTORED_PREFIX: &str = "restored:";
-const MERGE: [&str; 3] = ["--into", RESTORED_PREFIX, "--merge"];
+const MERGE: [&str; 5] = ["--into", RESTORED_PREFIX, "--merge", "--groups", "skip"];
 
 /// An entry's key and payload, which identify it.
 type EntryKey = (String, String);

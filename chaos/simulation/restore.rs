@@ -1,7 +1,9 @@
 //! Runs the command `rivermark restore`, and with the feature `restores` does so beside the clients while faults are injected.
 
+mod groups;
 pub mod job_queue;
 mod join;
+mod loads;
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -17,7 +19,7 @@ use rivermark_tests::Reply;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backup::Backups;
-use crate::calls::{RETRY_PAUSE, retry, run_until, wait_until};
+use crate::calls::{RETRY_PAUSE, retry, run_until, send_once, wait_until};
 use crate::clients::STREAMS;
 use crate::features::Feature;
 use crate::features::activity::Active;
@@ -28,6 +30,8 @@ use crate::{ledger, ranges};
 
 /// The options that select the kind of restore.
 const KINDS: [&[&str]; 3] = [&[], &["--merge"], &["--skip-existing"]];
+/// Backups are taken while other restores run, into keys that are not selected.
+pub const ACCEPT: [&str; 2] = ["--accept", "unfinished-restore"];
 /// How a restore refuses to begin. It does so if it was killed at its very end, and is then repeated.
 const KEY_EXISTS: &str = "exists, so nothing was restored";
 /// A restore is killed after this time in any case. The simulated network loses data without closing connections.
@@ -77,10 +81,10 @@ impl Restorer {
     /// # Errors
     /// The command exits with 1.
     pub async fn run_on(self, file: &BackupFile, patterns: &[&str], options: &[&str]) -> Result<()> {
-        self.run(&[&[&*file.path], options, &matching(patterns)].concat()).await
+        self.run(&[&[&*file.path], options, &ACCEPT, &matching(patterns)].concat()).await
     }
 
-    /// Restores and joins until the faults are over.
+    /// Restores, joins and loads until the faults are over.
     ///
     /// # Errors
     /// A copy differs, or a restore does not finish in the repaired cluster.
@@ -91,7 +95,9 @@ impl Restorer {
         is_over: impl Fn() -> bool,
     ) -> Result<()> {
         let restoring = Box::pin(self.restore_backups(backups, &may_lose_writes, &is_over));
-        tokio::try_join!(biased; restoring, Box::pin(self.join_beside_workers(&may_lose_writes, &is_over)))?;
+        let joining = Box::pin(self.join_beside_workers(&may_lose_writes, &is_over));
+        let loading = Box::pin(self.load_again_and_again(&may_lose_writes, &is_over));
+        tokio::try_join!(biased; restoring, joining, loading)?;
         // A request of a killed command can arrive after the next one has finished, and a recovery can undo the end of a restore.
         while self.run(&["--abandon"]).await.is_err() {
             sleep(RETRY_PAUSE).await;
@@ -190,6 +196,21 @@ impl Restorer {
     pub async fn delete(self, names: &[&str], prefix: &str) {
         for name in names {
             self.ask_any(&["DEL", &format!("{prefix}{name}")]).await;
+        }
+    }
+
+    async fn has_version(self, version: u32) -> bool {
+        let topology = operator(self.cluster_id, self.nodes).topology().await;
+        topology.is_ok_and(|topology| topology.version() >= version)
+    }
+
+    /// Creates a stream and its group `g`, unless they exist.
+    async fn create_group(self, stream: &str) {
+        while self.ask_any(&["EXISTS", stream]).await == Reply::Integer(0) {
+            let node = rand::random_range(1..=self.nodes);
+            let command = ["XGROUP", "CREATE", stream, "g", "0", "MKSTREAM"];
+            let _ = timeout(RETRY_PAUSE * 5, send_once(node, &command)).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 

@@ -152,7 +152,7 @@ services:
       - 127.0.0.1:${RIVERMARK_PORT_ROUTER:-6390}:6378
       - 127.0.0.1:${RIVERMARK_HTTP_PORT_ROUTER:-8390}:8379
 
-  # To undo a FLUSHALL: docker compose run --rm archive restore --archive /archive --before-flush --merge --join
+  # To undo a FLUSHALL: docker compose run --rm archive restore --archive /archive --before-flush --merge --join --groups deliver
   archive:
     <<: *node
     profiles: [archive]

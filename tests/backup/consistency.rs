@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::backup::operator::{Operator, send};
+use crate::backup::operator::{Operator, ends, send};
 
 const JOBS: i64 = 20_000;
 pub const TRANSACTION: &str = "MULTI \n XADD b * f v \n XADD a * f v \n EXEC";
@@ -40,7 +40,7 @@ pub fn integer(cluster: &Cluster, line: &str) -> i64 {
 
 /// Restores a file under its own name as a prefix, and returns the lengths of `a` and `b`.
 pub fn restore(operator: &Operator, target: &Cluster, file: &str) -> [i64; 2] {
-    operator.succeeds(target, &format!("restore {file} --into {file}:"), "restored");
+    operator.succeeds(target, &format!("restore {file} --into {file}: --accept shards"), "restored");
     ["a", "b"].map(|key| integer(target, &format!("XLEN {file}:{key}")))
 }
 
@@ -205,7 +205,7 @@ fn replicas_of_different_ages_give_complete_transactions_or_a_warning() -> io::R
             fs::write(snapshot?.path(), "damaged")?;
         }
         let line = format!("backup --folder early --folder {name}.d {name}");
-        Ok((operator.succeeds(&source, &line, expected), name))
+        Ok((ends(&mut operator.command(&source, &line), 1, expected), name))
     };
     for (stale_shard, length, stream) in [(1, 1, "{b}old"), (2, 3, "{a}new")] {
         let (printed, file) = back_up("logged", stale_shard, "backed up 3 streams")?;

@@ -27,7 +27,7 @@ fn the_streams_of_a_lost_shard_are_filled_in_from_an_earlier_backup() -> anyhow:
     let target = Cluster::start(1, 2);
     for (flags, code) in [("--skip-existing", 0), ("--match orders:* --into=", 1)] {
         send(&target, "FLUSHALL");
-        operator.succeeds(&target, "restore rescued", "");
+        operator.fails(&target, "restore rescued", "lacks the streams of shard 2");
         let Reply::Integer(rescued @ 2..=28) = send(&target, "DBSIZE") else { panic!("one shard is lost") };
         send(&target, "ACL SETUSER default resetchannels");
         let users = send(&target, "ACL LIST");

@@ -173,13 +173,14 @@ fn offline_backups_use_the_most_recent_intact_replica() -> anyhow::Result<()> {
         "backup --folder data/node-1 second",
         "no data directory has an intact replica of shard 1",
     );
-    operator.succeeds(
+    // The intact replica lacks the last entry.
+    operator.fails(
         &source,
         "backup --folder data/node-1 --folder data/node-3 second",
         "5 streams with 8 entries",
     );
     operator.succeeds(&source, "backup --folder data/node-1 --partial third", "0 streams");
-    operator.succeeds(&source, "backup --verify third", "it lacks the streams of shard 1");
+    operator.fails(&source, "backup --verify third", "it lacks the streams of shard 1");
     Ok(())
 }
 

@@ -25,10 +25,10 @@ fn a_merge_prints_the_command_that_joins_what_it_has_left_out() {
     );
     operator.succeeds(&cluster, "backup file", "5 values");
     send(&cluster, "FLUSHALL\nLPUSH celery 4\nRPUSH it's* 3\nHSET session a 2\nSELECT 2\nZADD schedule 2 b");
-    let printed = operator.succeeds(
-        &cluster,
-        "restore file --merge",
-        "of 3 keys that exist:\n  celery: up to 3 members\n  it's*: up to 2",
+    let printed = ends(
+        &mut operator.command(&cluster, "restore file --merge"),
+        1,
+        "of 3 keys that exist\n  celery: up to 3 members\n  it's*: up to 2",
     );
     send(&cluster, "DEL lock");
     for line in printed.lines().filter_map(|line| line.strip_prefix("  rivermark ")) {

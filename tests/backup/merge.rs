@@ -99,7 +99,7 @@ fn a_stream_that_cannot_be_merged_is_named_and_the_others_are_merged() {
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     send(&cluster, "XTRIM a MAXLEN 1 \n XGROUP SETID a g $ \n DEL b \n XADD b 1 other contents");
-    operator.fails(&cluster, "restore file --merge", "not merged: b: it has other entries");
+    operator.fails(&cluster, "restore file --merge --groups skip", "  b: it has other entries");
     assert_eq!(
         ["XLEN a", "XLEN b", "DBSIZE"].map(|line| send(&cluster, line)),
         [2, 1, 2].map(Reply::Integer)

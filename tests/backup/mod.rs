@@ -11,6 +11,7 @@ mod contents;
 mod existing;
 mod faults;
 mod join;
+mod libraries;
 mod merge;
 mod migration;
 pub(crate) mod operator;

@@ -58,7 +58,7 @@ fn backups_and_restores_report_what_they_have_done_even_if_they_fail() {
     let partial = run("restore file --match * --into=", 1);
     assert_eq!((&partial["totals"]["entries"], &partial["skipped"]), (&json!(2), &json!(1)));
     send(&cluster, "FLUSHALL \n RPUSH jobs d");
-    let merged = run("restore file --merge", 0);
+    let merged = run("restore file --merge", 1);
     assert_eq!((&merged["totals"]["streams"], &merged["left_out"]), (&json!(1), &json!(1)));
     assert_eq!(run("restore file --merge --join", 0)["joined"], json!({"keys": 1, "members": 3}));
 }
@@ -90,13 +90,14 @@ fn imports_and_promotions_report_their_verdicts() {
         result_of(command.args(["--to", &format!("127.0.0.1:{}", target.port(0))]).args(options), code)
     };
     fill(&source);
-    let planned = copy(&["--dry-run"], 0);
+    let planned = copy(&["--dry-run"], 1);
     assert_eq!((&planned["verdict"], &planned["totals"]["entries"]), (&json!(null), &json!(2)));
-    let copied = copy(&[], 0);
+    assert_eq!(copy(&[], 1)["gaps"][0]["kind"], "values");
+    let copied = copy(&["--streams-only"], 0);
     assert_eq!((&copied["verdict"], &copied["totals"]["entries"]), (&json!("equal"), &json!(2)));
     assert_eq!(copied["may_have_different_jobs"], true, "the list was left behind");
     send(&source, "XADD orders 3 f v");
-    let checked = copy(&["--check"], 1);
+    let checked = copy(&["--streams-only", "--check"], 1);
     assert_eq!((&checked["verdict"], &checked["different"]), (&json!("different"), &json!(1)));
     assert_eq!(copy(&["--values"], 0)["may_have_different_jobs"], false);
     send(&source, "RPUSH later job");

@@ -27,15 +27,17 @@ fn a_cluster_is_degraded_and_its_backups_do_not_count_until_its_restore_finishes
     operator.fails(&cluster, "cluster status --exit-code", "a restore is unfinished");
     operator.fails(&cluster, "doctor", "rivermark restore --abandon");
     let last_backup = cluster.status(0)["last_backup_ms"].clone();
-    operator.succeeds(&cluster, "backup part", INCOMPLETE);
-    operator.succeeds(&cluster, "backup --verify part", INCOMPLETE);
+    for line in ["backup part --replace", "backup --verify part"] {
+        operator.fails(&cluster, line, INCOMPLETE);
+        operator.succeeds(&cluster, &format!("{line} --partial"), INCOMPLETE);
+    }
     assert_eq!(cluster.status(0)["last_backup_ms"], last_backup);
 
     operator.succeeds(&cluster, "restore whole", "continuing an interrupted restore");
     cluster.wait_until_healthy();
     assert!(!operator.succeeds(&cluster, "backup next", "").contains(INCOMPLETE));
     assert_ne!(cluster.status(0)["last_backup_ms"], last_backup);
-    operator.succeeds(&cluster, "restore part --into part:", INCOMPLETE);
+    operator.fails(&cluster, "restore part --into part:", INCOMPLETE);
 }
 
 #[test]

@@ -195,7 +195,8 @@ fn no_restore_puts_jobs_where_new_ones_would_overwrite_them() {
         send(&cluster, "DEL bull:mail:3 bull:mail:wait");
         // It exits with 1 for any key that exists.
         let status = i32::from(mode == "--into ");
-        let mut restore = operator.command(&cluster, &format!("restore file {mode}"));
+        let again = if mode == "--merge" { " --again" } else { "" };
+        let mut restore = operator.command(&cluster, &format!("restore file {mode}{again}"));
         ends(&mut restore, status, "restored 2 values");
         assert!(has_old_job(), "{mode}");
         assert_eq!(send(&cluster, "DBSIZE"), Reply::Integer(7), "{mode}");

@@ -71,7 +71,8 @@ def test_a_join_runs_each_job_of_celery_and_rq_once(tmp_path: Path) -> None:
         add("celery", 20, 22)
         add("rq", 20, 21)
         add("rq", 21, 22, delay=1)
-        assert "celery: up to 20 members" in terminal.run(join.removesuffix(" --join"))
+        status, printed = terminal.attempt(join.replace(" --join", ""))
+        assert status == 1 and "celery: up to 20 members" in printed, printed
         terminal.run(join)
         for library in ["celery", "rq"]:
             environment = os.environ | {"RAN": str(ran), "PYTHONPATH": str(PROGRAM.parent)}

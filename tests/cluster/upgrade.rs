@@ -5,6 +5,7 @@
 mod archive;
 mod defaults;
 mod explicit;
+mod merges;
 mod older;
 mod standby;
 

@@ -123,7 +123,7 @@ fn a_flush_stops_every_follower_until_a_resync_has_saved_the_copy() {
         import(&source, &target, &resync).exits_with(2, &["give --save a new name"]);
         assert_eq!(target.number("DBSIZE"), 1);
         assert_eq!(
-            tool(&clusters[0], &format!("add other --file {file}"))
+            tool(&clusters[0], &format!("add other --saved --file {file}"))
                 .lines()
                 .filter(|it| it.starts_with('1'))
                 .count(),

@@ -2,12 +2,13 @@
 //!
 //! No new job may get the id of a restored one, and no job may be missing from its list. A queue is restored whole, or is
 //! reported as left out and gets no old job. Some merges are killed and repeated, and a worker takes a job in
-//! between, which must not be queued again.
+//! between, which must not be queued again. Nor must any job once workers have finished them all.
 
 use std::time::Duration;
 
 use rivermark_backup::InMemoryBackup;
 use rivermark_tests::Reply;
+use rivermark_types::versions::RECORDED_MERGES;
 use tokio::time::{sleep, timeout};
 
 use super::{BackupFile, Restorer};
@@ -19,7 +20,7 @@ const OLD_JOBS: usize = 4;
 /// A producer begins, and a merge is killed, within this time, which is about that of a merge.
 const DELAY_MS_MAX: u64 = 300;
 /// How the command reports that it has not restored a queue.
-const LEFT_OUT: &str = "1 queue is left out";
+const LEFT_OUT: &str = "left out 1 queue";
 
 /// Runs in the repaired cluster, because the producer cannot repeat its commands safely.
 pub async fn merge_while_jobs_are_added(restorer: Restorer) -> Result<(), String> {
@@ -67,6 +68,13 @@ pub async fn merge_while_jobs_are_added(restorer: Restorer) -> Result<(), String
         // A merge that was killed at its very end has restored the queue that the next one leaves out.
         let is_restored = !is_left_out || (may_be_killed && queue.is_old(&queue.old_ids[0]).await);
         queue.check(is_restored, &added?).await?;
+        if is_restored && restorer.has_version(RECORDED_MERGES).await {
+            queue.delete().await;
+            merge().await.map_err(|error| format!("cannot merge {pattern} again: {error:#}"))?;
+            if !queue.ids_in("wait").await.is_empty() {
+                return Err(format!("a repeated merge has put the finished jobs of {pattern} back"));
+            }
+        }
         for _ in 0..OLD_JOBS {
             queue.add("new").await?;
         }

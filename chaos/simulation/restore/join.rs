@@ -11,9 +11,9 @@ use rivermark_commands::value::{IndexRange, ValueOutcome};
 use rivermark_commands::{NoBlobs, Outcome, Query};
 use rivermark_stream::Machine;
 use rivermark_tests::Reply;
-use rivermark_types::versions::JOINED_COLLECTIONS;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::groups::{STREAM, TOKEN};
 use super::{ATTEMPT_TIMEOUT, BackupFile, FINISH_TIMEOUT, Restorer, dump};
 use crate::calls::{RETRY_PAUSE, integer, run_until};
 use crate::operator::operator;
@@ -27,8 +27,6 @@ const SET: &str = "{join}members";
 const JOBS: usize = 20;
 /// A join of so many takes two steps.
 const MEMBERS: usize = 5000;
-/// How the command refuses a cluster that has not finished its upgrade.
-const OLD_CLUSTER: &str = "needs cluster version";
 
 impl Restorer {
     /// Joins under one new prefix after another, until the faults are over.
@@ -41,7 +39,7 @@ impl Restorer {
         is_over: impl Fn() -> bool,
     ) -> Result<()> {
         let backup = run_until(&is_over, self.back_up_jobs()).await;
-        self.delete(&[LIST, SET], "").await;
+        self.delete(&[LIST, SET, STREAM, TOKEN], "").await;
         let Some(backup) = backup else { return Ok(()) };
         let contents = backup.contents()?;
         // A recovery may have undone the writes.
@@ -52,11 +50,15 @@ impl Restorer {
         for number in 1.. {
             let prefix = format!("joined-{number}:");
             if !may_lose_writes() {
-                let joined = self.join_and_check(&file, &saved, &prefix, &is_over).await;
+                let joined = async {
+                    self.join_and_check(&file, &saved, &prefix, &is_over).await?;
+                    self.deliver_and_check(&file, &contents, &prefix, &is_over).await
+                };
+                let joined = Box::pin(joined).await;
                 if !may_lose_writes() {
                     joined?;
                 }
-                self.delete(&[LIST, TAKEN, SET], &prefix).await;
+                self.delete(&[LIST, TAKEN, SET, STREAM, TOKEN], &prefix).await;
             }
             if run_until(&is_over, sleep(ranges::up_to_ms(2_000))).await.is_none() || is_over() {
                 break;
@@ -73,6 +75,7 @@ impl Restorer {
             ))
             .await;
         }
+        self.add_stream_and_token().await;
         loop {
             match timeout(ATTEMPT_TIMEOUT, InMemoryBackup::take(operator(self.cluster_id, self.nodes), 0))
                 .await
@@ -105,23 +108,21 @@ impl Restorer {
         };
         let join_twice = async {
             let joined = async {
-                // A plain merge restores a list again that has been emptied, so it runs only once.
-                let is_merged =
-                    rand::random() || !self.records_merges().await || self.merge_once(file, prefix).await;
-                if !is_merged || !self.join_until_done(file, prefix, &is_over).await? {
-                    return Ok(false);
+                if rand::random() {
+                    // It leaves out the members of the set, which exists.
+                    let options = ["--merge", "--into", prefix];
+                    let _ = timeout(ATTEMPT_TIMEOUT, self.run_on(file, &[LIST, SET], &options)).await;
                 }
+                let options = ["--merge", "--join", "--into", prefix];
+                self.merge_until_done(file, &[LIST, SET], &options, &is_over).await?;
                 self.ask_any(&["SREM", &set, "0"]).await;
-                self.join_until_done(file, prefix, &is_over).await
+                self.merge_until_done(file, &[LIST, SET], &options, &is_over).await
             };
             let joined = joined.await;
             is_done.set(true);
             joined
         };
-        let is_joined = tokio::join!(biased; join_twice, work).0?;
-        if !is_joined {
-            return Ok(());
-        }
+        tokio::join!(biased; join_twice, work).0?;
         while self.ask_any(&["LMOVE", &list, &taken, "RIGHT", "LEFT"]).await.text().is_some() {}
         let mut queued = Vec::from_iter(
             self.ask_any(&["LRANGE", &taken, "0", "-1"]).await.items().iter().filter_map(Reply::text),
@@ -136,45 +137,28 @@ impl Restorer {
         Ok(())
     }
 
-    /// A cluster of the previous release has no place for the record. A join after its upgrade then warns, and queues taken jobs again.
-    async fn records_merges(self) -> bool {
-        let topology = operator(self.cluster_id, self.nodes).topology().await;
-        topology.is_ok_and(|topology| topology.version() >= JOINED_COLLECTIONS)
-    }
-
-    async fn merge_once(self, file: &BackupFile, prefix: &str) -> bool {
-        matches!(
-            timeout(ATTEMPT_TIMEOUT, self.run_on(file, &[LIST, SET], &["--merge", "--into", prefix])).await,
-            Ok(Ok(()))
-        )
-    }
-
-    /// Returns false if the cluster cannot join yet.
-    async fn join_until_done(
+    /// Repeats a merge, which may be killed, until it succeeds.
+    pub(super) async fn merge_until_done(
         self,
         file: &BackupFile,
-        prefix: &str,
+        keys: &[&str],
+        options: &[&str],
         is_over: impl Fn() -> bool,
-    ) -> Result<bool> {
+    ) -> Result<()> {
         let mut deadline = None;
         loop {
             let is_killed = !is_over() && rand::random_ratio(1, 3);
             let lifetime = if is_killed { ranges::up_to_ms(200) } else { ATTEMPT_TIMEOUT };
-            let error = match timeout(
-                lifetime,
-                self.run_on(file, &[LIST, SET], &["--merge", "--join", "--into", prefix]),
-            )
-            .await
-            {
-                Ok(Ok(())) => return Ok(true),
+            let error = match timeout(lifetime, self.run_on(file, keys, options)).await {
+                Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => format!("{error:#}"),
                 Err(_) => "it was killed".to_owned(),
             };
-            if error.contains(OLD_CLUSTER) {
-                return Ok(false);
-            }
             if is_over() && Instant::now() >= *deadline.get_or_insert(Instant::now() + FINISH_TIMEOUT) {
-                bail!("the join into {prefix} still fails {FINISH_TIMEOUT:?} after the faults: {error}");
+                bail!(
+                    "`restore {}` still fails {FINISH_TIMEOUT:?} after the faults: {error}",
+                    options.join(" ")
+                );
             }
             sleep(RETRY_PAUSE).await;
         }

@@ -140,7 +140,7 @@ fn back_up_directories(cluster: &Cluster) -> String {
     assert!(!is_saved && printed.contains("--partial"), "{printed}");
     let (is_saved, printed) = back_up(&[&directories[..], &["--partial"]].concat());
     assert!(is_saved, "{printed}");
-    let (is_intact, verdict) = back_up(&["--verify"]);
+    let (is_intact, verdict) = back_up(&["--verify", "--partial"]);
     assert!(is_intact, "{verdict}");
     printed
 }

@@ -42,13 +42,13 @@ pub use deletion::{References, XAckDel, XDelEx};
 pub use entries::{MissingKey, NewEntryId, Trim, TrimKeep, TrimPrecision, XAdd, XDel, XSetId, XTrim};
 pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSetId};
 pub use history::{Amend, AmendedRange, Erase, XDelDamaged};
-pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
+pub use idempotence::{IdempotentId, LoadBatch, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore};
 pub use load::{Load, StreamCounters, StreamTotals};
 pub use lock::{Extension, Lock, LockAction};
 pub use merge::{
-    CollectionMerge, Cursors, Join, Joined, Merge, MergeMode, MergeRefusal, MergeResult, Merged,
-    RestoredGroup,
+    Behind, CollectionMerge, Cursors, GroupsChoice, Join, Joined, Merge, MergeMode, MergeRefusal,
+    MergeResult, Merged, RecordedMerge, RestoredGroup,
 };
 pub use migration::{MigrationCommand, Route, SlotMap};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};

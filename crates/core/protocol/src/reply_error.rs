@@ -76,6 +76,7 @@ reply_errors! {
     EntriesQueued(count) => "ERR entries are queued behind others of their key ({} now): let the group finish them, or first release them by setting only ORDERFIELD to \"\"",
     TooManyToOrder(count) => "ERR ORDERFIELD can be set with at most 100000 pending entries, of 128 MiB in all, and the group has {}: acknowledge some first",
     SelectionSuspended => "ERR the stream is being imported, so the group's ORDERFIELD or FILTER cannot apply yet: let the import finish, or send XIMPORT END to use the copy as it is",
+    LoadExpired => "ERR the stream has been loaded with this idempotent id before, and has forgotten which entries that added, because its IDMP-DURATION has passed or changed. Look at the stream, and add only what it lacks, with a new id",
     RedriveRefused(reason) => "ERR nothing was redriven: {}",
     Trimmed(after, first) => "TRIMMED entries after {} are gone, the first left is {}",
     TooManyDefaultPolicies(max) => "ERR the cluster has {} default policies: remove one with XDEFAULT DEL, or use wider patterns",

@@ -14,7 +14,7 @@ mod salvage;
 pub use completion::CompletedShard;
 pub use ledger::Ledger;
 pub use loading::{
-    PolicySummary, StreamValidator, drop_blocks_after, drop_items, item_hash, prefix_dead_letters,
+    PolicySummary, StreamValidator, drop_blocks, drop_items, item_hash, members_in, prefix_dead_letters,
     remove_retention, skip_records,
 };
 pub(crate) use loading::{empty_stream, extend, record_count};

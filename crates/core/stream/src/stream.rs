@@ -15,7 +15,9 @@ pub(crate) mod group_policy;
 pub(crate) mod groups;
 pub(crate) mod idempotence;
 pub(crate) mod jobs;
+pub(crate) mod jumps;
 pub(crate) mod listpack;
+pub(crate) mod loads;
 pub(crate) mod pending;
 pub(crate) mod policy;
 pub(crate) mod progress;
@@ -190,10 +192,10 @@ impl Stream {
         let last = self.last_id;
         let successor = last.successor().ok_or(Rejection::IdsExhausted)?;
         let id = match *wanted {
-            NewEntryId::Auto | NewEntryId::Idempotent(_) if stamp.get() > last.ms => {
+            NewEntryId::Auto | NewEntryId::Idempotent(_) | NewEntryId::Loaded(_) if stamp.get() > last.ms => {
                 EntryId::new(stamp.get(), 0)
             }
-            NewEntryId::Auto | NewEntryId::Idempotent(_) => successor,
+            NewEntryId::Auto | NewEntryId::Idempotent(_) | NewEntryId::Loaded(_) => successor,
             NewEntryId::AutoSequence(ms) if ms == last.ms => {
                 // `ms-*` must not carry over into the next millisecond.
                 EntryId::new(ms, last.seq.checked_add(1).ok_or(Rejection::IdTooSmall)?)
@@ -590,6 +592,7 @@ impl Stream {
         let first_id = self.first_id();
         if let Some(mut group) = self.group_mut(name) {
             let before = std::mem::replace(&mut group.last_id, cursor);
+            group.jumps.clear();
             group.follow_cursor(before);
             let passed = before.successor().filter(|first| *first <= cursor);
             if let Some(account) = &mut group.account {

@@ -104,6 +104,8 @@ pub const IDEMPOTENT_S_MAX: u32 = 86_400;
 pub const IDEMPOTENT_PAIRS_DEFAULT: u32 = 100;
 /// The greatest value of `stream-idmp-maxsize` and IDMP-MAXSIZE.
 pub const IDEMPOTENT_PAIRS_MAX: u32 = 10_000;
+/// How many loads of `rivermark add --idempotent-id` a stream remembers.
+pub const LOADS_MAX: usize = 1000;
 
 /// How many bytes of entries one XREAD or XREADGROUP may return. It ends there as if MAXSIZE had been
 /// reached. The outcome of an XREADGROUP stays in memory until its router has received it.

@@ -134,3 +134,7 @@ pub const TRIMMED_SKIPS: u32 = 12;
 
 /// The dead-letter streams of a default policy do not get its retention.
 pub const KEPT_DEAD_LETTERS: u32 = 13;
+/// A shard records every key that a merge puts back, and a merge can rewind a group for the entries that it puts behind the cursor.
+pub const RECORDED_MERGES: u32 = 13;
+/// A stream remembers the loads of `rivermark add --idempotent-id`.
+pub const LOADS: u32 = 13;

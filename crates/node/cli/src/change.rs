@@ -26,10 +26,11 @@ pub fn run(command: &Change, read_endpoint: ReadEndpoint) -> ExitCode {
     })
 }
 
-async fn send_all(client: &Client, db: u8, commands: Vec<Vec<Text>>) -> anyhow::Result<Vec<CommandReply>> {
-    client.post("/v1/commands", serde_json::to_vec(&CommandsRequest { db, commands })?.into()).await
+async fn send_all(client: &Client, request: &CommandsRequest) -> anyhow::Result<Vec<CommandReply>> {
+    client.post("/v1/commands", serde_json::to_vec(request)?.into()).await
 }
 
 pub(crate) async fn send(client: &Client, db: u8, command: Vec<Text>) -> anyhow::Result<CommandReply> {
-    send_all(client, db, vec![command]).await?.pop().context("the node's response is empty")
+    let request = CommandsRequest { db, commands: vec![command], load: None };
+    send_all(client, &request).await?.pop().context("the node's response is empty")
 }

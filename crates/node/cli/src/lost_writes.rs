@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context;
-use rivermark_commands::command::{MissingKey, NewEntryId, Step, Transaction, XAdd};
+use rivermark_commands::command::{IdempotentId, MissingKey, NewEntryId, Step, Transaction, XAdd};
 use rivermark_commands::{Batch, Command, DecodeError};
 use rivermark_output::human::utc;
+use rivermark_output::shell::quote_for_redis as quote;
 use rivermark_output::{printable, say, say_err};
 use rivermark_store::DroppedEntries;
 use rivermark_types::{DatabaseIndex, SessionId, ShardId, UnixMillis};
@@ -103,21 +104,19 @@ impl Script {
         if std::mem::replace(&mut self.database, add.key.database()) != self.database {
             self.lines.push(format!("SELECT {}", self.database.get()));
         }
+        let idempotent =
+            |pair: &IdempotentId| format!("IDMP {} {} *", quote(&pair.producer), quote(&pair.id));
         let id = match &add.id {
             NewEntryId::Auto => "*".to_owned(),
             NewEntryId::AutoSequence(ms) => format!("{ms}-*"),
             NewEntryId::Exact(id) => id.to_string(),
-            NewEntryId::Idempotent(pair) => format!("IDMP {} {} *", quote(&pair.producer), quote(&pair.id)),
+            NewEntryId::Idempotent(pair) => idempotent(pair),
+            NewEntryId::Loaded(loaded) => idempotent(&loaded.0),
         };
         let pairs = add.fields.iter().map(|(field, value)| format!(" {} {}", quote(field), quote(value)));
         let option = if add.missing_key == MissingKey::Keep { "NOMKSTREAM " } else { "" };
         self.lines.push(format!("XADD {} {option}{id}{}", quote(add.key.name()), pairs.collect::<String>()));
     }
-}
-
-/// redis-cli reads the same escapes that Rust writes.
-fn quote(bytes: &[u8]) -> String {
-    format!("\"{}\"", bytes.escape_ascii())
 }
 
 fn describe(command: &impl std::fmt::Debug) -> String {

@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
 use rivermark_inspect::Position;
+use rivermark_output::gaps::Gap;
 use rivermark_types::limits::DATABASES;
 use rivermark_types::{DatabaseIndex, IsoTime, UnixMillis};
 
@@ -31,8 +32,8 @@ Examples:
   rivermark restore --skip-existing sunday.backup
   rivermark restore --merge --dry-run --match orders sunday.backup
   rivermark restore --archive s3://backups/prod
-  rivermark restore --archive s3://backups/prod --before-flush --merge --join
-  rivermark restore --archive s3://backups/prod --at 2027-01-02T09:41Z --match orders --merge";
+  rivermark restore --archive s3://backups/prod --before-flush --merge --join --groups deliver
+  rivermark restore --archive s3://backups/prod --at 2027-01-02T09:41Z --match orders --merge --groups deliver";
 
 /// Each point pauses writes for a moment, and the cluster keeps deleted data until the next one.
 const INTERVALS: std::ops::RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(3600);
@@ -49,8 +50,8 @@ pub struct BackupArguments {
     /// Write a full backup into this directory or s3://BUCKET/PREFIX, named rivermark-TIME.backup
     #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "since", "directories", "verify"])]
     pub(crate) into_directory: Option<PathBuf>,
-    /// With --into-directory, delete the backups whose names say that they are older than this, once the new one is complete. With
-    /// --follow, keep one base of each day for this long, by default 14. `off` deletes nothing
+    /// With --into-directory, delete the backups whose names say that they are older than this, once the new one is complete.
+    /// Each cluster's newest complete backup stays. With --follow, keep one base of each day for this long, by default 14. `off` deletes nothing
     #[arg(long, value_name = "DAYS", requires = "series", conflicts_with = "files", value_parser = KeepDays::parse)]
     pub(crate) keep_days: Option<KeepDays>,
     /// Keep a continuous archive in this directory or at s3://BUCKET/PREFIX, until the command is stopped
@@ -80,9 +81,9 @@ pub struct BackupArguments {
     /// Read the data directory of a stopped node instead of a running cluster. Repeat it for every surviving directory
     #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
     pub(crate) directories: Vec<PathBuf>,
-    /// Leave out shards that are down or, with --folder, whatever is missing or damaged in all directories. A backup that lacks
-    /// something does not count as the cluster's last one, and deletes no earlier ones
-    #[arg(long, conflicts_with = "verify")]
+    /// Accept a backup that lacks something: shards that are down, what an unfinished restore has yet to restore or, with --folder,
+    /// whatever is missing or damaged in all directories. It does not count as the cluster's last one, and deletes no earlier ones
+    #[arg(long)]
     pub(crate) partial: bool,
     /// Check a backup, a chain of them or an archive without a cluster, and list its streams
     #[arg(long, conflicts_with_all = ["since", "replace", "directories"])]
@@ -129,6 +130,17 @@ pub struct RestoreArguments {
     /// jobs back. Repeating it adds nothing
     #[arg(long, requires = "merge", conflicts_with_all = ["skip_existing", "abandon"])]
     pub(crate) join: bool,
+    /// With --merge, whether a group that has read on gets its unfinished entries that the merge puts behind its cursor. Without this,
+    /// its stream is not merged
+    #[arg(long, value_name = "CHOICE", requires = "merge", conflicts_with_all = ["skip_existing", "abandon"])]
+    pub(crate) groups: Option<Groups>,
+    /// With --merge, also put back the keys that a merge of this backup or point has put back before. Their finished jobs run again
+    #[arg(long, requires = "merge", conflicts_with_all = ["skip_existing", "abandon"])]
+    pub(crate) again: bool,
+    /// Exit with 0 although these are left out: members (what only --join puts back), keys, queues, and what the backup itself lacks:
+    /// shards, unfinished-restore
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', conflicts_with = "abandon", value_parser = Gap::one_of(ACCEPTABLE))]
+    pub(crate) accept: Vec<Gap>,
     /// Only show what --merge would do. It loads the backup under temporary keys, and deletes them again
     #[arg(long, requires = "merge", conflicts_with_all = ["skip_existing", "abandon"])]
     pub(crate) dry_run: bool,
@@ -141,6 +153,16 @@ pub struct RestoreArguments {
     pub(crate) abandon: bool,
     #[command(flatten)]
     pub cluster: ClusterArguments,
+}
+
+const ACCEPTABLE: &[Gap] = &[Gap::Members, Gap::Keys, Gap::Queues, Gap::Shards, Gap::UnfinishedRestore];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Groups {
+    /// It gets each of them once, and then goes on where it was
+    Deliver,
+    /// It never gets them
+    Skip,
 }
 
 #[derive(Clone, Copy, Debug)]

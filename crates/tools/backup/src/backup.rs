@@ -8,6 +8,7 @@ use anyhow::{Context, bail, ensure};
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use rivermark_cluster::Command;
+use rivermark_output::gaps::{Gap, Gaps};
 use rivermark_output::result::{self, json};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
@@ -22,7 +23,9 @@ use crate::directories::Directories;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
 use crate::remote::{Connect, ConnectFuture, RemoteCluster, check_recoveries};
-use crate::report::{users_and_settings, warn_of_future, warn_of_missing, warn_of_origin};
+use crate::report::{
+    PARTIAL, add_gaps_of_backup, conclude, users_and_settings, warn_of_future, warn_of_selection,
+};
 use crate::verify::{verify, verify_archive};
 use crate::writer::{BackupSource, Writer};
 
@@ -32,7 +35,7 @@ pub(crate) const CHAIN_FILES_MAX: usize = 750;
 /// Runs `rivermark backup`.
 ///
 /// # Errors
-/// No backup was written, or the one to verify is not intact.
+/// No backup was written, it is partial without `--partial`, or the one to verify is not intact.
 pub fn backup<'a>(
     arguments: &'a BackupArguments,
     connect: Connect<'a>,
@@ -50,38 +53,45 @@ pub fn backup<'a>(
             return archive::acknowledge_loss(&arguments.cluster, connecting).await;
         }
         if let Some(location) = &arguments.list {
-            return if arguments.verify { verify_archive(location) } else { archive::list(location) };
+            return if arguments.verify {
+                verify_archive(location, arguments.partial)
+            } else {
+                archive::list(location)
+            };
         }
         if arguments.forget_archive {
             return archive::forget(&arguments.cluster, connecting).await;
         }
         if let Some(directory) = &arguments.into_directory {
             let series = Series::open(directory)?;
+            let gaps = back_up_cluster(&series.next_path(), arguments, connecting).await?;
             // An incomplete backup must not displace complete ones.
-            let counts = back_up_cluster(&series.next_path(), arguments, connecting).await?;
-            return arguments
-                .keep_days
-                .and_then(KeepDays::days)
-                .filter(|_| counts)
-                .map_or(Ok(()), |days| series.prune(days));
+            let keep_days = arguments.keep_days.and_then(KeepDays::days).filter(|_| gaps.is_empty());
+            end(gaps, arguments)?;
+            return keep_days.map_or(Ok(()), |days| series.prune(days));
         }
         match &arguments.files[..] {
-            files if arguments.verify => verify(files),
+            files if arguments.verify => verify(files, arguments.partial),
             [path] if arguments.directories.is_empty() => {
-                back_up_cluster(path, arguments, connecting).await.map(drop)
+                end(back_up_cluster(path, arguments, connecting).await?, arguments)
             }
-            [path] => back_up_directories(path, arguments),
+            [path] => end(back_up_directories(path, arguments)?, arguments),
             _ => bail!("specify exactly one output file; only --verify accepts several"),
         }
     })
 }
 
-/// Returns whether the backup counts as the cluster's last one.
+fn end(mut gaps: Gaps, arguments: &BackupArguments) -> anyhow::Result<()> {
+    gaps.accept(PARTIAL.into_iter().filter(|_| arguments.partial));
+    conclude(&gaps).context("the backup was written, but it is partial, which only --partial accepts")
+}
+
+/// Only a backup without gaps counts as the cluster's last one.
 async fn back_up_cluster(
     path: &Path,
     arguments: &BackupArguments,
     connecting: ConnectFuture<'_>,
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<Gaps> {
     let started = Instant::now();
     let parent = arguments.since.as_deref().map(|since| open_parent(since, path)).transpose()?;
     let known = parent.as_ref().map(BackupFile::catalog).transpose()?.unwrap_or_default();
@@ -103,45 +113,33 @@ async fn back_up_cluster(
     let writer = Arc::new(Mutex::new(begin(destination, parent.as_ref())));
     let rate = arguments.mib_per_second;
     let partial = arguments.partial;
-    let mut source = read_cluster(&remote, known, &writer, &name, rate, partial, Destination::expect).await?;
-    // The shards were read later than the topology, so a restore may have begun in between.
-    if let Ok(latest) = remote.operator.topology().await
-        && latest.epoch() > source.topology.epoch()
-        && !latest.unfinished_restores().is_empty()
-    {
-        source.topology = latest;
-    }
+    let source = read_cluster(&remote, known, &writer, &name, rate, partial, Destination::expect).await?;
     // A slow bucket must not keep this thread from answering the nodes' pings.
-    let source = offload(move || finish(&mut writer.lock(), &source, started).map(|()| source)).await??;
-    if !source.missing_shards.is_empty() {
-        say_err!(
-            "this backup does not count as the cluster's last backup: back up again once all shards serve"
-        );
-        return Ok(false);
-    }
-    if !source.is_one_instant {
-        say_err!("this backup does not count as the cluster's last backup: back up its source");
-        return Ok(false);
-    }
-    if !source.topology.unfinished_restores().is_empty() {
-        say_err!(
-            "this backup does not count as the cluster's last backup. Finish the restore, or abandon it with \
-             `rivermark restore --abandon`, and back up again"
-        );
-        return Ok(false);
+    let moment = source.moment;
+    let gaps = offload(move || finish(&mut writer.lock(), &source, started)).await??;
+    if !gaps.is_empty() {
+        let remedy = if gaps.count(Gap::Shards) > 0 {
+            "Back up again once all shards serve"
+        } else if gaps.count(Gap::IncompleteCopy) > 0 {
+            "Back up its source"
+        } else {
+            "Finish the restore, or abandon it with `rivermark restore --abandon`, and back up again"
+        };
+        say_err!("this backup does not count as the cluster's last backup. {remedy}");
+        return Ok(gaps);
     }
     let recorded = async {
         check_upgrade_window(&remote.topology)
             .map_err(|reason| anyhow::anyhow!("{reason}. To back it up as it is, use its own binary"))?;
-        remote.propose(&Command::RecordBackup(source.moment)).await
+        remote.propose(&Command::RecordBackup(moment)).await
     };
     if let Err(error) = recorded.await {
         say_err!("the backup is complete, but its time could not be recorded in the cluster: {error:#}");
     }
-    Ok(true)
+    Ok(gaps)
 }
 
-fn back_up_directories(path: &Path, arguments: &BackupArguments) -> anyhow::Result<()> {
+fn back_up_directories(path: &Path, arguments: &BackupArguments) -> anyhow::Result<Gaps> {
     let started = Instant::now();
     let mut destination = Destination::open(path, arguments.replace)?;
     let directories = Directories::open(&arguments.directories, arguments.partial)?;
@@ -180,17 +178,34 @@ fn begin(destination: Destination, parent: Option<&BackupFile>) -> Writer<Destin
     Writer::new(destination, rand::random(), parent.map(BackupFile::lineage).unwrap_or_default())
 }
 
-fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Instant) -> anyhow::Result<()> {
+fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Instant) -> anyhow::Result<Gaps> {
     let is_named = writer.out.is_named();
     let published = writer.finish(source).and_then(|written| writer.out.publish().map(|()| written));
     let (bytes, totals) = published.with_context(|| format!("cannot write {}", writer.out.name))?;
+    let mut gaps = Gaps::default();
+    add_gaps_of_backup(&mut gaps, &source.missing_shards, &source.topology);
+    if !source.is_one_instant {
+        gaps.add(Gap::IncompleteCopy, || {
+            "the cluster is a standby, and the backup is not one instant of its source. It may lack keys, and have parts of \
+             transactions"
+                .to_owned()
+        });
+    }
+    for (first, second) in &source.torn {
+        gaps.add(Gap::IncompleteCopy, || {
+            format!(
+                "the backup may hold only part of a transaction or a move between shards {first} and {second}, because one of them is \
+                 missing, or their replicas stopped too far apart. Add a more recent data directory if there is one"
+            )
+        });
+    }
     result::record(json!({
         "file": writer.out.name,
         "bytes": bytes,
         "time_ms": source.moment.get(),
         "totals": totals.json(),
         "missing_shards": source.missing_shards,
-        "is_complete": source.missing_shards.is_empty() && source.is_one_instant && source.topology.unfinished_restores().is_empty(),
+        "is_complete": gaps.is_empty(),
     }));
     let size = human::bytes(bytes);
     let of_source = if source.topology.standby().is_read_only() && source.is_one_instant {
@@ -212,14 +227,7 @@ fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Inst
     } else {
         say_err!("{report}")
     }
-    if !source.is_one_instant {
-        say_err!(
-            "warning: the cluster is a standby, and the backup is not one instant of its source. It may lack keys, and have parts of \
-             transactions"
-        );
-    }
     warn_of_future(source.moment);
-    warn_of_missing(&source.missing_shards);
-    warn_of_origin(&source.topology);
-    Ok(())
+    warn_of_selection(&source.topology);
+    Ok(gaps)
 }

@@ -218,22 +218,25 @@ impl Saver<'_> {
             self.displaced.iter().map(|stream| stream.image()).chain(strays),
             &self.replicas.blobs(),
         )?;
-        warn_of_torn(
-            &self.torn,
-            "their replicas stopped too far apart. Add a more recent data directory if there is one",
-        );
         // A shard is removed only after all of its messages have arrived.
         let mut with_missing = ledger.pairs_of_missing_shards();
         with_missing
             .retain(|pair| !topology.is_shard_removed(pair.from) && !topology.is_shard_removed(pair.to));
-        warn_of_torn(&with_missing, "one of them is missing");
+        let pairs = self.torn.union(&with_missing);
+        let torn = pairs.map(|pair| (pair.from.min(pair.to), pair.from.max(pair.to))).collect();
         let missing_shards = missing_shards.union(&incomplete_shards).map(|shard| shard.get()).collect();
         // The replicas of a minority may have stopped at different points.
         let has_majority =
             self.replicas.directories.len() + topology.replication().div_ceil(2) > topology.nodes().len();
         let is_one_instant =
             !topology.standby().is_read_only() || (committed.point != 0 && self.fits_point && has_majority);
-        Ok(BackupSource { moment: source_time.unwrap_or(moment), topology, missing_shards, is_one_instant })
+        Ok(BackupSource {
+            moment: source_time.unwrap_or(moment),
+            topology,
+            missing_shards,
+            is_one_instant,
+            torn,
+        })
     }
 }
 
@@ -258,18 +261,6 @@ fn replay_again(
     }
     let name = &replicas.directories[source.directory].name;
     Ok(*downcast(replayed.with_context(|| format!("cannot read shard {shard} in {name}"))?.machine))
-}
-
-fn warn_of_torn(lanes: &BTreeSet<ShardPair>, reason: &str) {
-    let pairs: BTreeSet<_> = lanes
-        .iter()
-        .map(|shard_pair| (shard_pair.from.min(shard_pair.to), shard_pair.from.max(shard_pair.to)))
-        .collect();
-    for (first, second) in pairs {
-        say_err!(
-            "the backup may hold only part of a transaction or a move between shards {first} and {second}, because {reason}"
-        );
-    }
 }
 
 /// Must come last, because a changed name may belong to any shard.

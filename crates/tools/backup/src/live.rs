@@ -63,6 +63,10 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
                 "shard {shard} is down, and an incremental backup would record its streams as deleted: leave out --since"
             );
         }
+        // A restore may have begun since the connection was made. One that begins after the point does not affect the backup.
+        let restoring = remote.operator.topology().await.ok().filter(|latest| {
+            latest.epoch() > remote.topology.epoch() && !latest.unfinished_restores().is_empty()
+        });
         expect(&mut writer.lock().out, shards.iter().map(|shard| shard.bytes).sum());
         writer.lock().has_values = has_values;
         // Each shard gets a run.
@@ -79,9 +83,10 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
         let Err(status) = read else {
             return Ok(BackupSource {
                 moment,
-                topology: remote.topology.clone(),
+                topology: restoring.unwrap_or_else(|| remote.topology.clone()),
                 missing_shards,
                 is_one_instant,
+                torn: Default::default(),
             });
         };
         let pause = pause_after(&status, interruptions)?;

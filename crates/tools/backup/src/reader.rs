@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use bytes::{Buf, Bytes};
 use rivermark_cluster::Topology;
 use rivermark_types::UnixMillis;
@@ -25,6 +25,20 @@ pub(crate) struct BackupFile {
     frames: Frames,
     summary_offset: u64,
     listings_offset: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{name} {defect}")]
+pub(crate) struct BadFile {
+    name: String,
+    defect: FileError,
+}
+
+impl BadFile {
+    /// Whether no release and no later attempt could restore the file.
+    pub fn is_useless(&self) -> bool {
+        !matches!(self.defect, FileError::UnsupportedVersion(_) | FileError::Unreadable { .. })
+    }
 }
 
 impl BackupFile {
@@ -66,7 +80,7 @@ impl BackupFile {
                 Topology::decode(&summary.topology).map_err(|error| FileError::at(summary_offset, error))?;
             Ok(Self { name: name.clone(), summary, topology, frames, summary_offset, listings_offset })
         };
-        read().map_err(|error| anyhow!("{name} {error}"))
+        read().map_err(|defect| BadFile { name: name.clone(), defect }.into())
     }
 
     pub fn id(&self) -> u64 {
@@ -88,11 +102,11 @@ impl BackupFile {
         let mut previous = None;
         while offset < self.frames.length - END_BYTES as u64 {
             let (listing, next) =
-                self.frames.unpack(offset, Kind::Listing).map_err(|error| self.file_error(&error))?;
+                self.frames.unpack(offset, Kind::Listing).map_err(|error| self.file_error(error))?;
             for listed in decode_listing(listing) {
-                let listed = listed.map_err(|error| self.file_error(&FileError::at(offset, error)))?;
+                let listed = listed.map_err(|error| self.file_error(FileError::at(offset, error)))?;
                 if previous.as_ref().is_some_and(|previous| *previous > listed.key) {
-                    return Err(self.file_error(&FileError::at(offset, "the keys are out of order")));
+                    return Err(self.file_error(FileError::at(offset, "the keys are out of order")));
                 }
                 catalog.add(0, &listed)?;
                 previous = Some(listed.key);
@@ -104,21 +118,21 @@ impl BackupFile {
 
     /// Returns the decompressed piece at an offset.
     pub fn piece(&self, offset: u64) -> anyhow::Result<Bytes> {
-        Ok(self.frames.unpack(offset, Kind::Piece).map_err(|error| self.file_error(&error))?.0)
+        Ok(self.frames.unpack(offset, Kind::Piece).map_err(|error| self.file_error(error))?.0)
     }
 
     /// Verifies the checksum of every frame, including those that no stream refers to.
     pub fn check_frames(&self, advance: impl Fn(u64)) -> anyhow::Result<()> {
-        self.frames.scan(advance).map_err(|error| self.file_error(&error))
+        self.frames.scan(advance).map_err(|error| self.file_error(error))
     }
 
     /// Reports a catalog that contradicts the pieces.
     pub fn catalog_error(&self, what: impl ToString) -> anyhow::Error {
-        self.file_error(&FileError::at(self.summary_offset, what))
+        self.file_error(FileError::at(self.summary_offset, what))
     }
 
-    fn file_error(&self, error: &FileError) -> anyhow::Error {
-        anyhow!("{} {error}", self.name)
+    fn file_error(&self, defect: FileError) -> anyhow::Error {
+        BadFile { name: self.name.clone(), defect }.into()
     }
 }
 

@@ -4,6 +4,8 @@ use std::fmt;
 
 use rivermark_cluster::{ClusterSettings, Setting, Topology};
 use rivermark_commands::command::StreamTotals;
+use rivermark_output::gaps::{Gap, Gaps};
+pub(crate) use rivermark_output::human::counted;
 use rivermark_output::{human, printable, say_err};
 use rivermark_stream::backup::PolicySummary;
 use rivermark_types::{StreamKey, UnixMillis};
@@ -11,10 +13,6 @@ use serde_json::{Value, json};
 
 use crate::clock;
 use crate::listing::ListedStream;
-
-pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
-    format!("{} {}", human::count(count), if count == 1 { one } else { many })
-}
 
 /// Counts keys and their contents.
 #[derive(Clone, Copy, Debug, Default)]
@@ -132,23 +130,26 @@ pub(crate) fn stream_name(key: &StreamKey) -> String {
     }
 }
 
-pub(crate) fn warn_of_missing(shards: &[u32]) {
-    for shard in shards {
-        match shard {
-            0 => say_err!(
-                "the backup is partial: it lacks users and settings, and any shard that was in none of the data \
-                 directories"
-            ),
-            _ => say_err!(
-                "the backup is partial: it lacks the streams of shard {shard}, or some of their entries"
-            ),
-        }
+/// Adds what a backup lacks. `topology` is the one that it has saved.
+pub(crate) fn add_gaps_of_backup(gaps: &mut Gaps, missing_shards: &[u32], topology: &Topology) {
+    for shard in missing_shards {
+        gaps.add(Gap::Shards, || match shard {
+            0 => "the backup is partial: it lacks users and settings, and any shard that was in none of the data directories".to_owned(),
+            _ => format!("the backup is partial: it lacks the streams of shard {shard}, or some of their entries"),
+        });
+    }
+    if !topology.unfinished_restores().is_empty() {
+        gaps.add(Gap::UnfinishedRestore, || {
+            "the backup is partial: a restore into its cluster was unfinished, so streams may be missing or incomplete".to_owned()
+        });
     }
 }
 
+/// What `--partial` accepts.
+pub(crate) const PARTIAL: [Gap; 3] = [Gap::Shards, Gap::UnfinishedRestore, Gap::IncompleteCopy];
+
 /// `topology` is the one that the backup has saved.
-/// Says why the keys of a backup may not be those of one cluster at one instant.
-pub(crate) fn warn_of_origin(topology: &Topology) {
+pub(crate) fn warn_of_selection(topology: &Topology) {
     let standby = topology.standby();
     if standby.is_read_only() && !standby.source.selection.is_empty() {
         say_err!(
@@ -156,11 +157,11 @@ pub(crate) fn warn_of_origin(topology: &Topology) {
             printable(standby.source.selection.as_bytes())
         );
     }
-    if !topology.unfinished_restores().is_empty() {
-        say_err!(
-            "the backup is partial: a restore into its cluster was unfinished, so streams may be missing or incomplete"
-        );
-    }
+}
+
+/// Prints the gaps on standard error, because standard output may have the backup.
+pub(crate) fn conclude(gaps: &Gaps) -> anyhow::Result<()> {
+    Ok(gaps.conclude(|line| say_err!("{line}"))?)
 }
 
 /// A backup has its deadlines as dates in the cluster's time.

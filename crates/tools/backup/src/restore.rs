@@ -2,11 +2,13 @@
 //!
 //! The files are checked before the cluster is touched. The cluster records which restores are unfinished, and each
 //! stream shows its own progress, so the same command resumes from any machine. `existing.rs` skips streams that
-//! already exist, and `merge.rs` merges into them. `job_queues.rs` has the rules for queues that consist of many keys.
+//! already exist, and `merge.rs` merges into them. `job_queues.rs` and `libraries.rs` have the rules for queues that consist of many
+//! keys.
 
+mod advice;
 mod existing;
 mod job_queues;
-mod left_out;
+mod libraries;
 mod live_lists;
 mod loader;
 mod merge;
@@ -14,6 +16,7 @@ mod merge_report;
 mod passes;
 mod policies;
 mod queue_plan;
+mod recording;
 mod restored;
 mod selection;
 mod source;
@@ -29,41 +32,42 @@ use rivermark_cluster::command::SetUser;
 use rivermark_cluster::scripts::AddLibraries;
 use rivermark_cluster::{Command, DEFAULT_USER, Setting, Topology};
 use rivermark_commands::command::{Joined, MergeResult};
+use rivermark_output::gaps::{Gap, Gaps};
 use rivermark_output::result::{self, json};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::check_upgrade_window;
 use rivermark_types::{StreamKey, versions};
 
 use crate::archive::{self, Archive, Wanted};
-use crate::arguments::RestoreArguments;
+use crate::arguments::{Groups, RestoreArguments};
 use crate::chain::Chain;
 use crate::listing::ListedStream;
 use crate::loads::Target;
 use crate::progress::Progress;
-use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{
-    SomeNames, counted, stream_name, users_and_settings, warn_of_future, warn_of_missing, warn_of_origin,
+    add_gaps_of_backup, conclude, counted, stream_name, users_and_settings, warn_of_future, warn_of_selection,
 };
+use crate::restore::advice::with_value;
 use crate::restore::existing::{Mode, first_existing};
-use crate::restore::job_queues::{JobQueues, QueueNames, may_be_counter};
+use crate::restore::job_queues::{JobQueues, QueueNames, QueueState, may_be_counter};
+use crate::restore::libraries::{Declared, may_list_queues};
 use crate::restore::loader::{Loader, find_progress};
 use crate::restore::merge_report::MergeReport;
 use crate::restore::passes::{Owner, RestoreKind, restore_in_passes};
-use crate::restore::queue_plan::{plan_queues, report_queues};
+use crate::restore::queue_plan::{pattern_for, plan_queues, report_queues};
+use crate::restore::recording::Recording;
 use crate::restore::restored::Restored;
 use crate::restore::selection::{NO_RETENTION_ID, Selection};
 use crate::restore::source::Source;
 
-/// How many of the skipped streams are named.
-const SKIPPED_NAMES_MAX: usize = 20;
 const MERGE_ID: u64 = 1 << 41;
 const DRY_RUN_ID: u64 = 1 << 42;
 const JOIN_ID: u64 = 1 << 43;
 
 /// # Errors
-/// A file is not intact, the cluster holds conflicting data, the restore was interrupted, or it skipped streams without
-/// `--skip-existing`.
+/// A file is not intact, the cluster holds conflicting data, the restore was interrupted, or it has left out something that no
+/// flag accepts.
 pub fn restore<'a>(
     arguments: &'a RestoreArguments,
     connecting: ConnectFuture<'a>,
@@ -84,13 +88,20 @@ fn open_files(paths: &[PathBuf]) -> anyhow::Result<Chain> {
     }
 }
 
+/// What the names of the keys say about queues, for the keys of an archive that are not read.
+#[derive(Default)]
+struct UnreadNames {
+    of_bullmq: QueueNames,
+    declared: Declared,
+}
+
 /// Reads the wanted point of an archive as a backup. Also returns the connection, which it may have used. `names` gets the keys that it
 /// leaves out.
 async fn open_archive<'a>(
     location: &Path,
     arguments: &RestoreArguments,
     selection: &mut Selection,
-    names: &RefCell<QueueNames>,
+    names: &RefCell<UnreadNames>,
     mut connecting: ConnectFuture<'a>,
 ) -> anyhow::Result<(Chain, ConnectFuture<'a>)> {
     let mut archive = Archive::open(location)?;
@@ -110,14 +121,24 @@ async fn open_archive<'a>(
     if arguments.merge {
         selection.databases = selection.databases.intersection(point.flushed);
     }
-    let is_wanted = |key: &StreamKey| {
-        let is_wanted = selection.contains(key) || may_be_counter(key);
-        if !is_wanted {
-            names.borrow_mut().add_name(key);
+    let is_wanted = |key: &StreamKey| selection.contains(key) || may_be_counter(key) || may_list_queues(key);
+    let chain = archive.read(&point, &|key| {
+        if !is_wanted(key) {
+            names.borrow_mut().of_bullmq.add_name(key);
+            names.borrow_mut().declared.add_name(key);
         }
-        is_wanted
-    };
-    Ok((archive.read(&point, &is_wanted)?, connecting))
+        is_wanted(key)
+    })?;
+    let catalog = chain.latest().catalog()?;
+    let declared = &mut names.borrow_mut().declared;
+    declared.add_backup(&chain, &catalog)?;
+    let parts = declared.parts();
+    if selection.renames() || !parts.survey(&catalog, selection, |_| false)?.may_cut_queue(selection) {
+        return Ok((chain, connecting));
+    }
+    // Only reading the other keys of a queue shows which of them existed at the point.
+    drop((catalog, chain));
+    Ok((archive.read(&point, &|key| is_wanted(key) || parts.contains(key))?, connecting))
 }
 
 async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> anyhow::Result<()> {
@@ -137,40 +158,77 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     let policies = chain.check(selection.streams(&catalog), bytes)?;
     let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
     check_upgrade_window(&remote.topology).map_err(anyhow::Error::msg)?;
-    let unfinished = how_to_resume(arguments);
     let source = Source {
         chain: &chain,
         catalog: &catalog,
         selection: &selection,
         policies: &policies,
         bytes,
-        unfinished,
+        unfinished: how_to_resume(arguments),
+        recording: arguments
+            .merge
+            .then(|| Recording::new(arguments, latest, remote.topology.version()))
+            .transpose()?,
     };
-    ensure!(
-        !arguments.join || remote.topology.version() >= versions::JOINED_COLLECTIONS,
-        "--join needs cluster version {}: upgrade all nodes, and run `rivermark cluster finish-upgrade`",
-        versions::JOINED_COLLECTIONS
-    );
-    let mut queues = plan_queues(&remote, &source, names.into_inner()).await?;
-    let selection_id = selection.id(latest.id());
-    if arguments.merge {
-        let (kind, id) = if arguments.dry_run {
-            (RestoreKind::DryRun, DRY_RUN_ID)
-        } else {
-            (RestoreKind::Merge, if arguments.join { JOIN_ID } else { MERGE_ID })
-        };
-        return run_merge(&remote, &source, arguments, queues, kind, selection_id ^ id, started).await;
+    let UnreadNames { of_bullmq, mut declared } = names.into_inner();
+    let mut queues = plan_queues(&remote, &source, of_bullmq).await?;
+    declared.add_backup(&chain, &catalog)?;
+    let survey = declared.parts().survey(&catalog, &selection, |listed| queues.contains(listed))?;
+    // Under a prefix, no worker or producer uses the parts.
+    if !selection.renames() {
+        survey.ensure_whole_queues(&source)?;
     }
-    let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
+    let mut restored = match source.recording {
+        Some(recording) => run_merge(&remote, &source, arguments, &mut queues, recording).await?,
+        None => run_load(&remote, &source, arguments, &mut queues).await?,
+    };
+    if !arguments.dry_run {
+        report_end(&source, &restored, started);
+    }
+    report_held(survey.held + queues.held(), &source)?;
+    report_queues(&queues, &selection, &mut restored.gaps);
+    end(restored.gaps, &source, arguments)
+}
+
+fn end(mut gaps: Gaps, source: &Source<'_>, arguments: &RestoreArguments) -> anyhow::Result<()> {
+    let latest = source.chain.latest();
+    add_gaps_of_backup(&mut gaps, &latest.summary.missing_shards, &latest.topology);
+    for kind in [Gap::Shards, Gap::UnfinishedRestore] {
+        gaps.advise(
+            kind,
+            format!("If no better backup exists, and a script must go on, add --accept {}", kind.name()),
+        );
+    }
+    gaps.accept(arguments.accept.iter().copied());
+    if arguments.skip_existing {
+        gaps.accept([Gap::Keys, Gap::Queues]);
+    }
+    if arguments.groups == Some(Groups::Skip) {
+        gaps.accept([Gap::Groups]);
+    }
+    conclude(&gaps)
+}
+
+/// Restores the selected keys that the cluster does not have, and reports the result.
+async fn run_load(
+    remote: &RemoteCluster,
+    source: &Source<'_>,
+    arguments: &RestoreArguments,
+    queues: &mut JobQueues,
+) -> anyhow::Result<Restored> {
+    let Source { selection, unfinished, .. } = *source;
+    let latest = source.chain.latest();
+    let selection_id = selection.id(latest.id());
+    let interrupted = find_interrupted(&remote.topology, selection, selection_id)?;
     let mode = match interrupted {
         Some(mode) => {
             say!("continuing an interrupted restore");
             mode
         }
-        None => begin(&remote, &source).await?,
+        None => begin(remote, source).await?,
     };
-    let (restored, skipped) =
-        load(&remote, &source, &mut queues, mode, interrupted.is_some()).await.context(unfinished)?;
+    let (mut restored, skipped) =
+        load(remote, source, queues, mode, interrupted.is_some()).await.context(unfinished)?;
     let is_whole_archive = arguments.archive.is_some() && selection.includes_metadata(mode);
     if is_whole_archive && remote.topology.version() >= versions::ARCHIVE_INVENTORY {
         remote
@@ -179,7 +237,7 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
             .context(unfinished)?;
     }
     if selection.includes_metadata(mode) {
-        restore_limits(&remote, &latest.topology).await.context(unfinished)?;
+        restore_limits(remote, &latest.topology).await.context(unfinished)?;
     }
     remote.propose(&Command::EndRestore(mode.restore_id(selection_id))).await.context(unfinished)?;
     let metadata = if selection.includes_metadata(mode) {
@@ -188,15 +246,21 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
         "no users or settings".to_owned()
     };
     restored.report(&metadata);
-    report_skipped(&skipped, interrupted.is_some());
-    report_end(latest, &restored, started);
-    report_queues(&queues, &selection)?;
-    ensure!(
-        selection.skip_existing || skipped.count == 0,
-        "only the missing streams were restored, because the others exist and may differ from the backup. Add \
-         --skip-existing if that is intended; otherwise delete or rename them, and run the command again"
-    );
-    Ok(())
+    result::record(json!({ "skipped": skipped }));
+    if skipped > 0 {
+        let note = if interrupted.is_some() {
+            ", including any that the interrupted restore had completed"
+        } else {
+            ""
+        };
+        say!("skipped {}{note}", counted(skipped, "key that exists", "keys that exist"));
+        restored.gaps.advise(
+            Gap::Keys,
+            "Only the missing streams were restored, because the others exist and may differ from the backup. Add --skip-existing if \
+             that is intended; otherwise delete or rename them, and run the command again",
+        );
+    }
+    Ok(restored)
 }
 
 fn how_to_resume(arguments: &RestoreArguments) -> &'static str {
@@ -208,16 +272,16 @@ fn how_to_resume(arguments: &RestoreArguments) -> &'static str {
     }
 }
 
-/// Returns what was restored, and the keys that were skipped.
+/// Returns what was restored, and how many keys were skipped.
 async fn load(
     remote: &RemoteCluster,
     source: &Source<'_>,
     queues: &mut JobQueues,
     mode: Mode,
     is_resumed: bool,
-) -> anyhow::Result<(Restored, SomeNames)> {
+) -> anyhow::Result<(Restored, u64)> {
     let progress = Progress::new("restoring", source.bytes);
-    let mut skipped = SomeNames::up_to(SKIPPED_NAMES_MAX);
+    let mut skipped = 0;
     let mut has_modified = false;
     let load_batch = async |batch: &[ListedStream], _, restored: &mut Restored| {
         let mut targets = source.targets(batch);
@@ -234,7 +298,8 @@ async fn load(
             restored.add(target, source.policies);
         }
         for key in &loader.skipped {
-            skipped.add(|| stream_name(key));
+            skipped += 1;
+            restored.gaps.add(Gap::Keys, || format!("already exists: {}", stream_name(key)));
         }
         for key in &loader.modified {
             progress.clear();
@@ -257,62 +322,94 @@ async fn run_merge(
     remote: &RemoteCluster,
     source: &Source<'_>,
     arguments: &RestoreArguments,
-    mut queues: JobQueues,
-    kind: RestoreKind,
-    id: u64,
-    started: Instant,
-) -> anyhow::Result<()> {
+    queues: &mut JobQueues,
+    recording: Recording,
+) -> anyhow::Result<Restored> {
+    let (kind, id) = if arguments.dry_run {
+        (RestoreKind::DryRun, DRY_RUN_ID)
+    } else {
+        (RestoreKind::Merge, if arguments.join { JOIN_ID } else { MERGE_ID })
+    };
+    let id = source.selection.id(source.chain.latest().id()) ^ id;
     // Streams that have expired in the backup are included, because a live stream may have a later expiry.
     // A cluster that cannot merge must not be left with an unfinished restore.
     remote.prepare_merges(&[]).await?;
     remote.propose(&Command::BeginRestore(id)).await?;
     let progress = Progress::new("merging", source.bytes);
     let mode = kind.merge_mode();
-    let mut existing = MergeReport::default();
-    let has_records = remote.topology.version() >= versions::JOINED_COLLECTIONS;
+    let mut existing = MergeReport::new(arguments.groups == Some(Groups::Deliver));
+    for (queue, _) in queues.by_name.iter().filter(|(_, queue)| queue.state == QueueState::PutBack) {
+        let pattern = with_value("--match", pattern_for(queue).as_ref());
+        existing.repeated.add(|| format!("the BullMQ queue {} ({pattern})", stream_name(queue)));
+    }
     let merge_batch = async |batch: &[ListedStream], owner, restored: &mut Restored| {
         let targets = source.targets(batch);
-        let results = if has_records && owner == Owner::Unknown {
-            merge::merge_with_records(remote, source.chain, &targets, mode, arguments.join, &progress).await?
-        } else {
-            merge::merge(remote, source.chain, &targets, mode, &progress).await?
+        let results = match owner {
+            Owner::Unknown => recording.merge(remote, source.chain, &targets, &progress).await?,
+            Owner::BullMq => merge::merge(remote, source.chain, &targets, mode, &progress).await?,
         };
         for (target, result) in targets.iter().zip(results) {
             if let MergeResult::Created | MergeResult::Joined(Joined { is_created: true, .. }) = result {
                 restored.add(target, source.policies);
             }
-            // A cluster of an earlier version does not say what a live collection lacks.
-            let is_uncounted = !has_records && owner == Owner::Unknown && target.listed.is_collection();
-            if is_uncounted && result == (MergeResult::Kept { is_equal: false }) {
-                existing.left_out.add(&target.listed.key, target.listed.outline.totals.entries);
-            }
-            existing.add(target, &result, source.policies);
+            existing.add(target, &result, source.policies, &mut restored.gaps);
         }
         Ok(())
     };
-    let is_dry_run = kind == RestoreKind::DryRun;
-    let restored = restore_in_passes(remote, source, &mut queues, kind, &progress, merge_batch)
+    let mut restored = restore_in_passes(remote, source, queues, kind, &progress, merge_batch)
         .await
         .context(source.unfinished)?;
     drop(progress);
     remote.propose(&Command::EndRestore(id)).await.context(source.unfinished)?;
-    if is_dry_run {
+    if arguments.dry_run {
         say!("dry run: nothing was changed");
         say!("would restore {}", restored.alive);
         result::record(json!({ "totals": restored.alive.json() }));
     } else {
         restored.report("no users or settings");
     }
-    let merged = existing.report(mode);
-    if !is_dry_run {
-        report_end(source.chain.latest(), &restored, started);
+    existing.report(mode, &restored.gaps);
+    if !recording.covers_all_keys {
+        say_err!(
+            "warning: until `rivermark cluster finish-upgrade`, repeating this merge can put finished jobs back"
+        );
     }
-    let of_queues = report_queues(&queues, source.selection);
-    existing.left_out.report(arguments, source.chain.latest().summary.moment);
-    merged.and(of_queues)
+    advise_on_merge(&mut restored.gaps, source, arguments);
+    Ok(restored)
 }
 
-fn report_end(latest: &BackupFile, restored: &Restored, started: Instant) {
+fn advise_on_merge(gaps: &mut Gaps, source: &Source<'_>, arguments: &RestoreArguments) {
+    let time = source.chain.latest().summary.moment;
+    let mut command = advice::merge_command(arguments, source.selection.databases, time);
+    if gaps.count(Gap::Members) > 0 && !arguments.accept.contains(&Gap::Members) {
+        command += " --join";
+    }
+    if gaps.count(Gap::Groups) > 0 && arguments.groups.is_none() {
+        command += " --groups deliver";
+    }
+    gaps.advise(Gap::Keys, "To get the backup's contents under other names, restore with --match and --into");
+    gaps.advise(
+        Gap::Members,
+        "To leave them out, add --accept members. To put them beside the live ones, run:",
+    );
+    let first = if source.recording.is_some_and(|recording| recording.covers_all_keys) {
+        ""
+    } else {
+        "finish the upgrade, and "
+    };
+    gaps.advise(
+        Gap::Groups,
+        format!(
+            "To merge without giving them those entries, add --groups skip. To give each once, {first}run:"
+        ),
+    );
+    for kind in [Gap::Members, Gap::Groups] {
+        gaps.advise(kind, format!("  {command}"));
+    }
+}
+
+fn report_end(source: &Source<'_>, restored: &Restored, started: Instant) {
+    let latest = source.chain.latest();
     result::record(
         json!({ "time_ms": latest.summary.moment.get(), "missing_shards": latest.summary.missing_shards }),
     );
@@ -323,8 +420,24 @@ fn report_end(latest: &BackupFile, restored: &Restored, started: Instant) {
     );
     restored.policies.report();
     warn_of_future(latest.summary.moment);
-    warn_of_missing(&latest.summary.missing_shards);
-    warn_of_origin(&latest.topology);
+    warn_of_selection(&latest.topology);
+}
+
+/// `in_queues` counts those of job libraries. The pending entries of the selected streams are added.
+fn report_held(in_queues: u64, source: &Source<'_>) -> anyhow::Result<()> {
+    let mut held = in_queues;
+    for listed in source.selection.streams(source.catalog) {
+        held += listed?.outline.totals.pending;
+    }
+    result::record(json!({ "held_jobs": held }));
+    if held > 0 {
+        say_err!(
+            "warning: workers held {} at the point. Any that they have finished since can run again, also after a lease or a visibility \
+             timeout",
+            counted(held, "job", "jobs")
+        );
+    }
+    Ok(())
 }
 
 /// The mode of the restore that this one resumes.
@@ -418,11 +531,14 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
     let of_users = saved.users().iter().map(|(_, record)| record.user.version());
     let of_policies = saved.default_policies().iter().map(|policy| policy.version());
     let of_limits = saved.limits().iter().map(|_| versions::LIMITS);
-    let needed = of_users.chain(of_policies).chain(of_limits).max().unwrap_or(0);
+    let settings = Setting::ALL.map(|setting| (setting, saved.settings().get(setting)));
+    let changed = settings.iter().filter(|(setting, value)| *value != setting.spec().default);
+    let of_settings = changed.map(|(setting, value)| setting.version(*value));
+    let needed = of_users.chain(of_policies).chain(of_limits).chain(of_settings).max().unwrap_or(0);
     ensure!(
         needed <= remote.topology.version(),
-        "the backup's users, limits or default policies need cluster version {needed}. Upgrade all nodes, run `rivermark cluster \
-         finish-upgrade`, and restore again"
+        "the backup's users, limits, settings or default policies need cluster version {needed}. Upgrade all nodes, run `rivermark \
+         cluster finish-upgrade`, and restore again"
     );
     if !saved.libraries().is_empty() {
         let libraries =
@@ -430,17 +546,9 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
         remote.propose(&Command::AddLibraries(libraries)).await?;
     }
     // A node of an earlier release would stop at a setting that it does not know.
-    let settings = Setting::ALL.into_iter().map(|setting| (setting, saved.settings().get(setting)));
-    let (settings, newer): (Vec<_>, Vec<_>) =
-        settings.partition(|(setting, value)| setting.version(*value) <= remote.topology.version());
-    for (setting, value) in newer.into_iter().filter(|(setting, value)| *value != setting.spec().default) {
-        let name = setting.spec().name;
-        let value = setting.render(value);
-        say_err!(
-            "The cluster has not completed its upgrade. Once it has, restore one more setting: CONFIG SET {name} {value}"
-        );
-    }
-    remote.propose(&Command::SetSettings(settings.into_iter().collect())).await?;
+    let settings =
+        settings.into_iter().filter(|(setting, value)| setting.version(*value) <= remote.topology.version());
+    remote.propose(&Command::SetSettings(settings.collect())).await?;
     for policy in saved.default_policies() {
         remote.propose(&Command::SetDefaultPolicy(policy.clone())).await?;
     }
@@ -466,20 +574,4 @@ async fn restore_limits(remote: &RemoteCluster, saved: &Topology) -> anyhow::Res
         remote.propose(&Command::SetLimits(limits.clone())).await?;
     }
     Ok(())
-}
-
-fn report_skipped(skipped: &SomeNames, was_interrupted: bool) {
-    result::record(json!({ "skipped": skipped.count }));
-    if skipped.count == 0 {
-        return;
-    }
-    let note =
-        if was_interrupted { ", including any that the interrupted restore had completed" } else { "" };
-    say!("skipped {}{note}", counted(skipped.count, "key that exists", "keys that exist"));
-    for name in &skipped.names {
-        say!("  already exists: {name}");
-    }
-    if let Some(rest) = skipped.rest() {
-        say!("  {rest}");
-    }
 }

@@ -71,6 +71,7 @@ fn finished(mut writer: Writer<Vec<u8>>) -> Vec<u8> {
     writer
         .finish(&BackupSource {
             is_one_instant: true,
+            torn: Default::default(),
             moment: NOW,
             topology: Topology::default(),
             missing_shards: Vec::new(),

@@ -3,7 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use rivermark_commands::value::ValueType;
+use rivermark_output::gaps::Gaps;
 use rivermark_output::result::{self, json};
 use rivermark_output::{human, printable, say};
 use rivermark_stream::backup::Outline;
@@ -11,22 +13,25 @@ use rivermark_stream::backup::Outline;
 use crate::archive;
 use crate::catalog::Catalog;
 use crate::chain::{Chain, Policies};
-use crate::report::{Totals, counted, stream_name, users_and_settings, warn_of_missing, warn_of_origin};
+use crate::report::{
+    PARTIAL, Totals, add_gaps_of_backup, conclude, counted, stream_name, users_and_settings,
+    warn_of_selection,
+};
 
-pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
+pub(crate) fn verify(paths: &[PathBuf], may_be_partial: bool) -> anyhow::Result<()> {
     match (Chain::open(paths), paths) {
-        (Err(_), [path]) if archive::exists_at(path) => verify_archive(path),
-        (chain, _) => verify_chain(&chain?, true),
+        (Err(_), [path]) if archive::exists_at(path) => verify_archive(path, may_be_partial),
+        (chain, _) => verify_chain(&chain?, true, may_be_partial),
     }
 }
 
-pub(crate) fn verify_archive(location: &Path) -> anyhow::Result<()> {
+pub(crate) fn verify_archive(location: &Path, may_be_partial: bool) -> anyhow::Result<()> {
     let latest = archive::verify(location)?;
     say!("all checksums match. The latest point has:");
-    verify_chain(&latest, false)
+    verify_chain(&latest, false, may_be_partial)
 }
 
-fn verify_chain(chain: &Chain, names_files: bool) -> anyhow::Result<()> {
+fn verify_chain(chain: &Chain, names_files: bool, may_be_partial: bool) -> anyhow::Result<()> {
     let latest = chain.latest();
     let missing = chain.missing();
     let catalog = latest.catalog()?;
@@ -66,8 +71,12 @@ fn verify_chain(chain: &Chain, names_files: bool) -> anyhow::Result<()> {
         "missing_shards": latest.summary.missing_shards,
         "missing_file": missing.as_ref().map(ToString::to_string),
     }));
-    warn_of_missing(&latest.summary.missing_shards);
-    warn_of_origin(&latest.topology);
+    warn_of_selection(&latest.topology);
+    let mut gaps = Gaps::default();
+    gaps.accept(PARTIAL.into_iter().filter(|_| may_be_partial));
+    add_gaps_of_backup(&mut gaps, &latest.summary.missing_shards, &latest.topology);
+    conclude(&gaps)
+        .context("all checksums match, but the backup is partial, which only --partial accepts")?;
     match missing {
         None => say!("OK: {totals}; {}", users_and_settings(&latest.topology)),
         Some(missing) => say!("all checksums match. A restore also needs {missing}, which was not checked"),

@@ -1,9 +1,10 @@
 //! Writes a backup from front to back, so that it can go into a pipe.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use rivermark_cluster::Topology;
-use rivermark_types::UnixMillis;
+use rivermark_types::{ShardId, UnixMillis};
 
 use crate::catalog::Catalog;
 use crate::frame::{Compressor, Header, Kind, PREAMBLE_BYTES, preamble};
@@ -27,8 +28,20 @@ pub(crate) struct BackupSource {
     pub moment: UnixMillis,
     pub topology: Topology,
     pub missing_shards: Vec<u32>,
-    /// False for a standby that had no point. The file does not record it.
+    /// False for a standby that had no point.
     pub is_one_instant: bool,
+    /// The pairs of shards between which an operation may be incomplete.
+    pub torn: BTreeSet<(ShardId, ShardId)>,
+}
+
+impl BackupSource {
+    /// The shards of which a part may be missing. The file records no other gap, and a restore and `--keep-days` must know of all.
+    fn incomplete_shards(&self) -> Vec<u32> {
+        let torn = self.torn.iter().flat_map(|(first, second)| [*first, *second]);
+        let of_standby = self.topology.slot_owners().filter(|_| !self.is_one_instant).map(|shard| shard.id);
+        let all = torn.chain(of_standby).map(ShardId::get).chain(self.missing_shards.iter().copied());
+        BTreeSet::from_iter(all).into_iter().collect()
+    }
 }
 
 impl<W: Write> Writer<W> {
@@ -68,7 +81,7 @@ impl<W: Write> Writer<W> {
             earlier: self.earlier.clone(),
             moment: source.moment,
             topology: source.topology.encode(),
-            missing_shards: source.missing_shards.clone(),
+            missing_shards: source.incomplete_shards(),
         };
         let summary_offset = self.offset;
         let mut compressor = Compressor::new()?;

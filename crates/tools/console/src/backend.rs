@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use rivermark_inspect::clients::ClientRef;
 use rivermark_inspect::question::{AnyQuestion, Question};
 use rivermark_inspect::status::{ClusterStatus, Message, Name};
-use rivermark_inspect::{CommandReply, Failure, Text};
+use rivermark_inspect::{CommandReply, Failure, LoadBatch, Text};
 
 pub trait Backend: Send + Sync {
     fn now(&self) -> u64;
@@ -69,6 +69,7 @@ pub trait User: Send + Sync {
         &'a self,
         db: u8,
         commands: &'a [Vec<Text>],
+        load: Option<LoadBatch>,
     ) -> BoxFuture<'a, Result<Vec<CommandReply>, Failure>>;
 
     /// The shards that an operation would change.

@@ -33,16 +33,20 @@ pub async fn run(user: &dyn User, body: Body) -> Result<Vec<CommandReply>, Failu
             human::bytes(BODY_BYTES_MAX as u64)
         )
     })?;
-    let CommandsRequest { db, commands } = serde_json::from_slice(&body).map_err(|_| {
+    let CommandsRequest { db, commands, load } = serde_json::from_slice(&body).map_err(|_| {
         r#"the body must be JSON such as {"db": 0, "commands": [["XADD", "orders", "*", "item", "1"]]}"#
             .to_owned()
     })?;
     let is_batch = |command: &Vec<Text>| is(command, "XADD") && command.get(1) == commands[0].get(1);
     match &commands[..] {
+        all if load.is_some() && (1..=COMMANDS_MAX).contains(&all.len()) && all.iter().all(is_batch) => {
+            user.run_all(db, all, load).await
+        }
+        _ if load.is_some() => Err(format!("a load takes up to {COMMANDS_MAX} XADDs to one stream").into()),
         [only] if ALLOWED.iter().any(|name| is(only, name)) => Ok(vec![user.run(db, only).await?]),
         [_] => Err(format!("this route runs only {}", ALLOWED.join(", ")).into()),
         all if (2..=COMMANDS_MAX).contains(&all.len()) && all.iter().all(is_batch) => {
-            user.run_all(db, all).await
+            user.run_all(db, all, None).await
         }
         _ => Err(format!("send one command, or up to {COMMANDS_MAX} XADDs to one stream").into()),
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rivermark_commands::command::LoadBatch;
 use serde::{Deserialize, Serialize};
 
 use crate::entry::Entry;
@@ -17,6 +18,24 @@ pub struct CommandsRequest {
     #[serde(default)]
     pub db: u8,
     pub commands: Vec<Vec<Text>>,
+    /// Makes XADDs with IDMP a batch of a load.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "load_batch")]
+    pub load: Option<LoadBatch>,
+}
+
+/// JSON has a [`LoadBatch`] as a list of its three numbers.
+mod load_batch {
+    use rivermark_commands::command::LoadBatch;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<S: Serializer>(batch: &Option<LoadBatch>, serializer: S) -> Result<S::Ok, S::Error> {
+        batch.map(|LoadBatch { load, run, accepted }| [load, run, accepted]).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<LoadBatch>, D::Error> {
+        let numbers = Option::<[u64; 3]>::deserialize(deserializer)?;
+        Ok(numbers.map(|[load, run, accepted]| LoadBatch { load, run, accepted }))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,6 +38,8 @@ mod tests;
 mod text;
 mod trend;
 
+pub use rivermark_commands::command::LoadBatch;
+
 pub use account::{Account, DeadLetterCount, DeadLetterOrigins, DeadLetterStats};
 pub use backlog::{BacklogState, Bottleneck, Cause, Problem};
 pub use checkpoint::{Checkpoint, Checkpoints};

@@ -133,6 +133,7 @@ wire_enum! {
         83 => FieldDeadlineTooLate,
         84 => InvalidDigest,
         85 => AppliedIncrementOverflow,
+        86 => LoadExpired,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

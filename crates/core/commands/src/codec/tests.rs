@@ -130,6 +130,9 @@ fn xadd() -> impl Strategy<Value = Command> {
         any::<u64>().prop_map(NewEntryId::AutoSequence),
         id().prop_map(NewEntryId::Exact),
         pair().prop_map(NewEntryId::Idempotent),
+        (pair(), any::<[u64; 3]>()).prop_map(|(pair, [load, run, accepted])| {
+            NewEntryId::Loaded(Box::new((pair, crate::command::LoadBatch { load, run, accepted })))
+        }),
     ];
     (key(), missing_key(), option::of(trim()), new_id, fields()).prop_map(
         |(key, missing_key, trim, id, fields)| Command::XAdd(XAdd { key, missing_key, trim, id, fields }),

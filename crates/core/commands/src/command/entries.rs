@@ -1,8 +1,8 @@
 //! Commands that add, remove or renumber the entries of a stream: XADD, XTRIM, XDEL, XSETID.
 
-use rivermark_types::{EntryId, StreamKey};
+use rivermark_types::{EntryId, StreamKey, versions};
 
-use super::{IdempotentId, References};
+use super::{IdempotentId, LoadBatch, References};
 use crate::codec::{DecodeError, EXTENDED, Reader, WireValue as Wire, take_mark, wire_enum, wire_struct};
 use crate::fields::Fields;
 
@@ -17,6 +17,26 @@ pub enum NewEntryId {
     Exact(EntryId),
     /// `*` with IDMP or IDMPAUTO: as [`Self::Auto`], unless the entry was already added.
     Idempotent(IdempotentId),
+    /// As [`Self::Idempotent`], but it is refused if the stream can no longer tell whether the load has added the entry.
+    Loaded(Box<(IdempotentId, LoadBatch)>),
+}
+
+impl NewEntryId {
+    pub fn idempotent_id(&self) -> Option<&IdempotentId> {
+        match self {
+            Self::Idempotent(pair) => Some(pair),
+            Self::Loaded(loaded) => Some(&loaded.0),
+            Self::Auto | Self::AutoSequence(_) | Self::Exact(_) => None,
+        }
+    }
+
+    pub fn load(&self) -> Option<LoadBatch> {
+        if let Self::Loaded(loaded) = self { Some(loaded.1) } else { None }
+    }
+
+    pub(super) fn version(&self) -> u32 {
+        if self.load().is_some() { versions::LOADS } else { versions::FIRST }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +108,7 @@ pub struct XSetId {
 }
 
 wire_enum! {
-    NewEntryId { 0 => Auto, 1 => AutoSequence(ms), 2 => Exact(id), 3 => Idempotent(pair) }
+    NewEntryId { 0 => Auto, 1 => AutoSequence(ms), 2 => Exact(id), 3 => Idempotent(pair), 4 => Loaded(loaded) }
     TrimKeep { 0 => MaxLength(length), 1 => MinId(id) }
     TrimPrecision { 0 => Exact, 1 => Blocks { limit } }
     MissingKey { 0 => Create, 1 => Keep }

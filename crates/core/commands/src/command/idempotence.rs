@@ -13,6 +13,17 @@ pub struct IdempotentId {
     pub id: Bytes,
 }
 
+/// Says that an XADD belongs to a *load*: all runs of `rivermark add` with one `--idempotent-id`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LoadBatch {
+    /// A hash of the id.
+    pub load: u64,
+    /// A random number for each run.
+    pub run: u64,
+    /// How many entries the stream has accepted from this run before this batch, as new or as duplicates.
+    pub accepted: u64,
+}
+
 /// Arguments of XCFGSET. At least one option is given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct XCfgSet {
@@ -34,6 +45,7 @@ pub struct XIdmpRecord {
 
 wire_struct! {
     IdempotentId { producer, id }
+    LoadBatch { load, run, accepted }
     XCfgSet { key, duration_s, pairs_max }
     XIdmpRecord { key, pair, entry }
 }

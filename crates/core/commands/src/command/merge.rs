@@ -4,7 +4,7 @@ use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis, versions};
 
 use super::StreamCounters;
 use crate::codec::{wire_enum, wire_struct};
-use crate::value::End;
+use crate::value::{End, ValueType};
 
 /// The outcome is an encoded [`MergeResult`]. `from` is gone afterwards, unless that is [`MergeResult::PartlyJoined`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,33 @@ pub enum MergeMode {
     Join,
     /// For a list, a set, a sorted set or a hash. The shard records what it has put back.
     Collection(CollectionMerge),
+    /// For a key of any type. The shard records what it has put back, and puts nothing back twice.
+    Recorded(RecordedMerge),
 }
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordedMerge {
+    /// With `join`, a string is recorded even if the live one stays.
+    pub options: CollectionMerge,
+    /// The key is recorded for this point too. It differs from that of `options` in a run that ignores the earlier records.
+    pub saved_point: u64,
+    /// `None` for a stream.
+    pub value_type: Option<ValueType>,
+    /// How many entries the saved stream has. The loads leave out those that the live one has.
+    pub entries: u64,
+    /// Without it, a stream stays as it is if one of its groups would skip entries.
+    pub groups: Option<GroupsChoice>,
+}
+
+/// Whether a group gets the entries that a merge puts behind its cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupsChoice {
+    Deliver,
+    Skip,
+}
+
+/// Groups, each with the number of its unfinished entries that a merge puts behind its cursor.
+pub type Behind = Vec<(GroupName, u64)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CollectionMerge {
@@ -76,6 +102,14 @@ pub enum MergeResult {
     },
     /// The collection of this point has been put back before, so nothing was added.
     JoinedBefore,
+    /// The same for any other key. The merge that has put a stream back has left out so many of its entries.
+    MergedBefore {
+        left_out: u64,
+    },
+    /// The live stream stays as it is, because [`RecordedMerge::groups`] is missing.
+    Undecided(Behind),
+    /// As `Merged`. The groups get or skip these entries, as [`RecordedMerge::groups`] says.
+    Decided(Merged, Behind),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,7 +129,8 @@ pub struct Merged {
     pub entries: u64,
     pub delayed: u64,
     pub groups: u64,
-    /// How many entries it already had up to the backup's last id.
+    /// How many entries it already had up to the backup's last id. In [`MergeMode::Recorded`], they count from the backup's first id, and
+    /// include the later ones that its retention has removed as finished.
     pub present: u64,
     /// Live groups whose cursor differs from that in the backup.
     pub cursors: Vec<Cursors>,
@@ -120,13 +155,26 @@ impl Merge {
             MergeMode::Whole | MergeMode::DryRun => versions::MERGED_GROUPS,
             MergeMode::Join => versions::JOINED_VALUES,
             MergeMode::Collection(_) => versions::JOINED_COLLECTIONS,
+            MergeMode::Recorded(_) => versions::RECORDED_MERGES,
         }
     }
 }
 
 impl MergeMode {
     pub fn is_dry_run(self) -> bool {
-        matches!(self, Self::DryRun | Self::Collection(CollectionMerge { is_dry_run: true, .. }))
+        self == Self::DryRun || self.options().is_some_and(|options| options.is_dry_run)
+    }
+
+    /// `None` in the modes that make no record for a point.
+    pub fn options(mut self) -> Option<CollectionMerge> {
+        self.options_mut().copied()
+    }
+
+    pub fn options_mut(&mut self) -> Option<&mut CollectionMerge> {
+        match self {
+            Self::Collection(options) | Self::Recorded(RecordedMerge { options, .. }) => Some(options),
+            Self::KeepGroups | Self::Whole | Self::DryRun | Self::Join => None,
+        }
     }
 }
 
@@ -169,15 +217,18 @@ wire_struct! {
     RestoredGroup { group, has_policy, policy_differs, cursor }
     Cursors { group, live, saved, first_pending }
     CollectionMerge { point, point_time, join, is_dry_run }
+    RecordedMerge { options, saved_point, value_type, entries, groups }
     Join { end, is_compared }
     Joined { added, is_created, may_overlap }
 }
 
 wire_enum! {
-    MergeMode { 0 => KeepGroups, 1 => Whole, 2 => DryRun, 3 => Join, 4 => Collection(merge) }
+    MergeMode { 0 => KeepGroups, 1 => Whole, 2 => DryRun, 3 => Join, 4 => Collection(merge), 5 => Recorded(merge) }
+    GroupsChoice { 0 => Deliver, 1 => Skip }
     MergeResult {
         0 => Created, 1 => Merged(merged), 2 => Refused(refusal), 3 => Kept { is_equal }, 4 => LeftOut { members }, 5 => Joined(joined),
-        6 => PartlyJoined { added }, 7 => JoinedBefore
+        6 => PartlyJoined { added }, 7 => JoinedBefore, 8 => MergedBefore { left_out }, 9 => Undecided(groups),
+        10 => Decided(merged, groups)
     }
     MergeRefusal { 0 => Incomplete, 1 => Changed, 2 => Diverged, 3 => Retention, 4 => Suspended, 5 => WrongType, 6 => NotCompared }
 }

@@ -87,7 +87,7 @@ impl Command {
             pub fn returns_data(&self) -> bool;
         }
         match self {
-            Self::XAdd(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
+            Self::XAdd(it) => one(&it.key), Named, Owner, it.id.version(), DENY_OOM, Planned, Whole, NO_DATA;
             Self::XTrim(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::XDel(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids), NO_DATA;
             Self::XDelEx(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids), NO_DATA;

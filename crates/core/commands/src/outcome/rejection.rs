@@ -119,6 +119,8 @@ pub enum Rejection {
     TooManyToOrder(u64),
     /// A read or a claim, in a group whose ORDERFIELD or FILTER an import has suspended.
     SelectionSuspended,
+    /// An earlier run of the load may have added the entry, and the stream has forgotten its idempotent ids.
+    LoadExpired,
     /// A string lacks the header of a HyperLogLog.
     NotAHyperLogLog,
     /// It has the header, but not the registers.
@@ -250,6 +252,7 @@ impl Rejection {
             | Self::FieldDeadlineTooLate
             | Self::InvalidDigest
             | Self::AppliedIncrementOverflow
+            | Self::LoadExpired
             | Self::SelectionSuspended => false,
         }
     }

@@ -99,6 +99,7 @@ impl From<&Rejection> for ReplyError {
             Rejection::AppliedIncrementOverflow => Self::AppliedIncrementOverflow,
             Rejection::OrderNeedsAck => Self::OrderNeedsAck,
             Rejection::SelectionSuspended => Self::SelectionSuspended,
+            Rejection::LoadExpired => Self::LoadExpired,
             Rejection::EntriesQueued(count) => Self::EntriesQueued(text(count)),
             Rejection::TooManyToOrder(count) => Self::TooManyToOrder(text(count)),
             Rejection::Trimmed(after, first) => Self::Trimmed(text(after), text(first)),

@@ -8,6 +8,8 @@ use crate::commands::{CommandGroup, CommandSpec, table};
 
 /// The beginnings of errors that cannot occur in a script, which runs against a healthy cluster with default settings.
 const NOT_IN_SCRIPTS: &[&str] = &[
+    // Only `rivermark add` sends loads.
+    "ERR the stream has been loaded with this idempotent id before",
     // It needs a wrong clock.
     "ERR the standby's time is ahead",
     // The nodes have different configurations.

@@ -11,7 +11,7 @@ use super::outline::{Outline, totals};
 use crate::digest::Digest;
 use crate::snapshot::record::{GroupRecord, tag};
 use crate::snapshot::stream_restore::StreamRestore;
-use crate::snapshot::value_records::ValueRestore;
+use crate::snapshot::value_records::{ValueRestore, member_of};
 use crate::snapshot::{RestoreError, split_records};
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
@@ -103,12 +103,21 @@ pub fn skip_records(records: &Bytes, count: u64) -> Result<Bytes, DecodeError> {
     Ok(records.slice(records.len() - reader.remaining()..))
 }
 
-/// Leaves out the blocks that begin after an id. Also returns how many records are left.
+/// Leaves out the blocks for whose first ids `is_dropped` holds. Also returns how many records are left.
 ///
 /// # Errors
 /// A record is malformed.
-pub fn drop_blocks_after(records: &Bytes, last: EntryId) -> Result<(Bytes, u64), DecodeError> {
-    retain(records, |kind, reader| Ok(kind != tag::BLOCK || EntryId::decode(reader)? <= last))
+pub fn drop_blocks(
+    records: &Bytes,
+    mut is_dropped: impl FnMut(EntryId) -> bool,
+) -> Result<(Bytes, u64), DecodeError> {
+    retain(records, |kind, reader| Ok(kind != tag::BLOCK || !is_dropped(EntryId::decode(reader)?)))
+}
+
+/// The members of a set in its records.
+pub fn members_in(records: &Bytes) -> impl Iterator<Item = Bytes> {
+    let members = split_records(records).map_while(Result::ok).filter_map(|record| member_of(&record));
+    members.map(|member| Bytes::copy_from_slice(&member.name))
 }
 
 /// Identifies an item of a list.

@@ -143,7 +143,7 @@ fn pin(command: &mut Command, outcome: &Outcome) {
     match outcome {
         Outcome::EntryId(id)
             if let Command::XAdd(add) = command
-                && !matches!(add.id, NewEntryId::Idempotent(_)) =>
+                && add.id.idempotent_id().is_none() =>
         {
             add.id = NewEntryId::Exact(*id)
         }

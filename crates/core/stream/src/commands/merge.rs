@@ -1,12 +1,16 @@
 //! Puts a stream that was loaded from a backup in front of a live one. Live entries and policies stay as they are.
 
+mod behind;
 mod collections;
 mod groups;
+mod recorded;
 
 use std::collections::BTreeSet;
 
 use rivermark_commands::codec::WireValue;
-use rivermark_commands::command::{Merge, MergeMode, MergeRefusal, MergeResult, Merged};
+use rivermark_commands::command::{
+    GroupsChoice, Merge, MergeMode, MergeRefusal, MergeResult, Merged, RecordedMerge,
+};
 use rivermark_commands::value::ValueType;
 use rivermark_commands::{BlobResult, Blobs, Fields, Outcome};
 use rivermark_types::limits::PLAUSIBLE_TIMES_MS;
@@ -25,14 +29,10 @@ use crate::value::Value;
 use crate::value::member::{Member, MemberRef, Text};
 
 pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcome> {
-    let saved = change.keyspace.value(&merge.from).cloned();
-    let result = match (merge.mode, saved, change.keyspace.value(&merge.to)) {
-        (MergeMode::Collection(options), saved, _) => collections::merge(change, merge, options, saved),
-        (_, Some(saved), _) => merge_value(change, merge, saved),
-        (_, None, Some(_)) if change.keyspace.contains(&merge.from) => {
-            MergeResult::Refused(MergeRefusal::WrongType)
-        }
-        (_, None, _) => merge_stream(change, merge)?,
+    let result = match merge.mode {
+        MergeMode::Recorded(options) => recorded::merge(change, merge, options)?,
+        MergeMode::Collection(options) => collections::merge(change, merge, options),
+        _ => merge_key(change, merge)?,
     };
     if !matches!(result, MergeResult::PartlyJoined { .. }) {
         change.keyspace.remove_with_dead_letters(&merge.from);
@@ -40,6 +40,16 @@ pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcom
     let mut encoded = Vec::new();
     result.encode(&mut encoded);
     Ok(Outcome::Bytes(encoded.into()))
+}
+
+fn merge_key(change: &mut Change<'_>, merge: &Merge) -> BlobResult<MergeResult> {
+    match (change.keyspace.value(&merge.from).cloned(), change.keyspace.value(&merge.to)) {
+        (Some(saved), _) => Ok(merge_value(change, merge, saved)),
+        (None, Some(_)) if change.keyspace.contains(&merge.from) => {
+            Ok(MergeResult::Refused(MergeRefusal::WrongType))
+        }
+        (None, _) => merge_stream(change, merge),
+    }
 }
 
 /// A live value is newer than the backup. It gets the waiting dead letters that it lacks, and members only with [`MergeMode::Join`].
@@ -66,7 +76,7 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
         Some(_) => MergeResult::Refused(MergeRefusal::WrongType),
         None if merge.mode.is_dry_run() => MergeResult::Created,
         None => {
-            if saved.value_type() != ValueType::String && !matches!(merge.mode, MergeMode::Collection(_)) {
+            if saved.value_type() != ValueType::String && merge.mode.options().is_none() {
                 change.keyspace.merged.record_load(&merge.to);
             }
             saved.set_deadline(merge.deadline);
@@ -123,24 +133,33 @@ fn merge_stream(change: &mut Change<'_>, merge: &Merge) -> BlobResult<MergeResul
     let saved = copy(&merge.from).filter(is_loaded);
     let live = copy(&merge.to);
     let first_id = live.as_ref().and_then(|live| live.entries.blocks.first_live());
-    let merged = match (saved.map(|saved| with_own_origins(saved, merge)), live) {
-        (None, _) => Err(MergeRefusal::Incomplete),
-        _ if merge.first_id.is_some() && merge.first_id != first_id => Err(MergeRefusal::Changed),
-        (Some(saved), None) => Ok((Stream { deadline: merge.deadline, ..saved }, MergeResult::Created)),
+    let (stream, result) = match (saved.map(|saved| with_own_origins(saved, merge)), live) {
+        (None, _) => return Ok(MergeResult::Refused(MergeRefusal::Incomplete)),
+        _ if merge.first_id.is_some() && merge.first_id != first_id => {
+            return Ok(MergeResult::Refused(MergeRefusal::Changed));
+        }
+        (Some(saved), None) => (Stream { deadline: merge.deadline, ..saved }, MergeResult::Created),
         (Some(saved), Some(mut live)) => {
-            join(change, merge.mode, saved, &mut live)?.map(|merged| (live, MergeResult::Merged(merged)))
+            let result = join(change, merge, saved, &mut live)?;
+            (live, result)
         }
     };
-    Ok(merged.map_or_else(MergeResult::Refused, |(stream, result)| {
-        let is_unchanged = merge.mode == MergeMode::DryRun
-            || matches!(&result, MergeResult::Merged(merged) if !merged.is_change());
-        if !is_unchanged && stream.deadline.is_none_or(|deadline| deadline > change.stamp) {
-            change.keyspace.begin_generation(&merge.to);
-            let identity = change.keyspace.get(&merge.to).and_then(|live| live.identity);
-            put(change, &merge.to, Stream { identity, ..stream });
-        }
-        result
-    }))
+    let is_alive = stream.deadline.is_none_or(|deadline| deadline > change.stamp);
+    if is_change(&result) && is_alive && !merge.mode.is_dry_run() {
+        change.keyspace.begin_generation(&merge.to);
+        let identity = change.keyspace.get(&merge.to).and_then(|live| live.identity);
+        put(change, &merge.to, Stream { identity, ..stream });
+    }
+    Ok(result)
+}
+
+/// Whether a stream or a string has got anything from the backup.
+fn is_change(result: &MergeResult) -> bool {
+    match result {
+        MergeResult::Created => true,
+        MergeResult::Merged(merged) | MergeResult::Decided(merged, _) => merged.is_change(),
+        _ => false,
+    }
 }
 
 /// Groups from a backup without accounts have recorded their dead letters under the temporary name.
@@ -155,30 +174,43 @@ fn with_own_origins(mut saved: Stream, merge: &Merge) -> Stream {
     saved
 }
 
-fn join(
-    change: &Change<'_>,
-    mode: MergeMode,
-    mut saved: Stream,
-    live: &mut Stream,
-) -> BlobResult<Result<Merged, MergeRefusal>> {
+fn join(change: &Change<'_>, merge: &Merge, mut saved: Stream, live: &mut Stream) -> BlobResult<MergeResult> {
+    let mode = merge.mode;
     let context = change.context;
     let blobs = change.context.blobs;
     if saved.is_importing() || live.is_importing() || !live.damaged().is_empty() {
-        return Ok(Err(MergeRefusal::Suspended));
+        return Ok(MergeResult::Refused(MergeRefusal::Suspended));
     }
     if !continues(live, &saved, blobs)? {
-        return Ok(Err(MergeRefusal::Diverged));
+        return Ok(MergeResult::Refused(MergeRefusal::Diverged));
     }
     let saved_before = Progress::of(&saved);
     let live_before = Progress::of(live);
     if let Some(first_id) = live.entries.blocks.first_live() {
         saved.entries.truncate(first_id, context)?;
     }
-    if saved.length() > 0 && would_remove(live, &saved, change.stamp) {
-        return Ok(Err(MergeRefusal::Retention));
+    let recorded = if let MergeMode::Recorded(options) = mode { Some(options) } else { None };
+    let are_skipped = recorded.is_none_or(|options| options.groups == Some(GroupsChoice::Skip));
+    if saved.length() > 0 && would_remove(live, &saved, are_skipped, change.stamp) {
+        return Ok(MergeResult::Refused(MergeRefusal::Retention));
     }
     let present = live.length() - live.entries.count_after_exactly(saved.last_id, blobs)?;
     let mut merged = Merged { entries: saved.length(), present, ..Merged::default() };
+    let restored = saved.entries.last_live().map(|last| saved.first_id()..=last);
+    // Entries from an earlier backup must not pass for those of this one.
+    if recorded.is_some()
+        && let Some(before) = saved_before.first_id.predecessor().filter(|before| *before <= saved.last_id)
+    {
+        merged.present -= live.length() - live.entries.count_after_exactly(before, blobs)?;
+    }
+    // An earlier backup that was merged first leaves a hole too.
+    if let Some(RecordedMerge { entries, saved_point, .. }) = recorded
+        && merged.present > 0
+        && has_only_finished_holes(live)
+        && !change.keyspace.merged.has_other_point(&merge.to, saved_point)
+    {
+        merged.present = merged.present.max(entries.saturating_sub(merged.entries));
+    }
     if merged.entries > 0 {
         take_counters(live, &saved);
         live.entries.prepend(std::mem::take(&mut saved.entries), change.settings, context)?;
@@ -193,7 +225,24 @@ fn join(
     groups::merge(live, &source, mode, &mut merged, blobs)?;
     merged.delayed = reschedule(live, &saved, present > 0, blobs)?;
     live.schedule_sweep(change.stamp);
-    Ok(Ok(merged))
+    if let Some(saved) = saved.idempotence.as_ref().filter(|it| !it.loads.is_empty() && merged.entries > 0) {
+        live.idempotence_mut().loads.merge(&saved.loads);
+    }
+    let (Some(RecordedMerge { groups: choice, .. }), Some(ids)) = (recorded, restored) else {
+        return Ok(MergeResult::Merged(merged));
+    };
+    let restored = behind::Restored {
+        saved: &saved,
+        ids,
+        has_saved_entries: present > 0,
+        has_passed_saved: live_before.last_id >= saved.last_id,
+    };
+    let groups = restored.settle(live, choice, blobs)?;
+    Ok(match choice {
+        _ if groups.is_empty() => MergeResult::Merged(merged),
+        None => MergeResult::Undecided(groups),
+        Some(_) => MergeResult::Decided(merged, groups),
+    })
 }
 
 /// Whether the live stream begins after the saved one, or with one of its entries, or before it, and ends no earlier.
@@ -206,19 +255,27 @@ fn continues(live: &Stream, saved: &Stream, blobs: &dyn Blobs) -> BlobResult<boo
         && (is_earlier || fields_of(live, first_id, blobs)? == fields_of(saved, first_id, blobs)?))
 }
 
-/// Whether the live stream's retention would remove entries of `saved` at once.
-fn would_remove(live: &Stream, saved: &Stream, now: UnixMillis) -> bool {
+/// Whether the live stream's retention would remove entries of `saved` at once. `are_skipped`: no group is rewound for them.
+fn would_remove(live: &Stream, saved: &Stream, are_skipped: bool, now: UnixMillis) -> bool {
     let Some(options) = live.options() else { return false };
     // In a steady state, the oldest entries of every backup have aged out. They would be gone without the mistake too.
     let newest_ms = saved.entries.last_live().map(|id| id.ms).filter(|ms| PLAUSIBLE_TIMES_MS.contains(ms));
     let is_too_old = |ms: u64| ms.saturating_add(options.retain_age_s.saturating_mul(1000)) <= now.get();
     let bytes = (live.entries.memory_bytes() + saved.entries.memory_bytes()) as u64;
-    let is_passed = !live.groups.is_empty()
+    let is_passed = are_skipped
+        && !live.groups.is_empty()
         && live.groups.values().all(|group| group.last_id >= saved.first_id())
         && saved.groups.keys().all(|name| live.groups.contains_key(name));
     (options.retain_age_s > 0 && newest_ms.is_some_and(is_too_old))
         || (1..bytes).contains(&options.retain_bytes)
         || (options.removes_acked && is_passed)
+}
+
+/// Whether the stream removes finished entries, and has no hole in front of a cursor. Then a hole lacks nothing that it would keep.
+fn has_only_finished_holes(live: &Stream) -> bool {
+    let slowest = live.groups.values().map(|group| group.last_id).min();
+    live.options().is_some_and(|options| options.removes_acked)
+        && slowest.is_some_and(|cursor| live.max_deleted_id <= cursor)
 }
 
 /// Must precede the move of the entries.

@@ -31,9 +31,13 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
         ..
     } = change;
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
-        let pair = idempotent_id(&command.id);
+        let pair = command.id.idempotent_id();
         if let Some(id) = pair.and_then(|pair| added_before(&mut stream, pair, *stamp, settings)) {
             return Ok(Outcome::EntryId(id));
+        }
+        let load = command.id.load();
+        if load.is_some_and(|batch| !stream.idempotence_mut().loads.admits(batch)) {
+            return Ok(Outcome::Rejected(Rejection::LoadExpired));
         }
         let mut delayed = None;
         if stream.policy.is_some() {
@@ -87,6 +91,9 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
                 idempotence.insert(pair, id, settings);
             }
             idempotence.added += 1;
+            if let Some(batch) = load {
+                idempotence.count_loaded(pair, batch);
+            }
         }
         let outcome = match trimmer {
             Some(trimmer) => trim_budget.trim(&trimmer, (&command.key, &mut stream), Some(id))?.1,
@@ -101,13 +108,6 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
         keyspace.remove_unrecorded(&command.key);
     }
     added.unwrap_or(Ok(Outcome::Nil))
-}
-
-fn idempotent_id(id: &NewEntryId) -> Option<&IdempotentId> {
-    match id {
-        NewEntryId::Idempotent(pair) => Some(pair),
-        NewEntryId::Auto | NewEntryId::AutoSequence(_) | NewEntryId::Exact(_) => None,
-    }
 }
 
 /// The entry that was already added under the idempotent id, even if it has been deleted since. Such a

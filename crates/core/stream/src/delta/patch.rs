@@ -32,7 +32,8 @@ const EDITS_PER_PROGRESS_REPORT: usize = 1024;
 
 type Patched<T = ()> = Result<T, RestoreError>;
 
-/// `None` stands for a missing key.
+/// `None` stands for a missing key. An edit that is newer than `version` is refused, because a replica of the previous release cannot
+/// decode it.
 pub(crate) fn patch(
     mut object: Option<Object>,
     edits: &Bytes,
@@ -60,7 +61,6 @@ pub(crate) fn patch(
             }
             Edit::Value(edit) => {
                 let Some(Object::Value(value)) = &mut object else { return Err(MISFIT) };
-                // A replica of the previous release cannot decode it.
                 ensure(
                     version >= versions::FIELD_DEADLINES || !matches!(edit, ValueEdit::FieldDeadline { .. }),
                 )?;
@@ -69,8 +69,17 @@ pub(crate) fn patch(
                     context.blobs.note_progress();
                 }
             }
-            Edit::Stream(edit) => edit_stream(stream_of(&mut object)?, edit, context)?,
-            Edit::Group(record) => open = Some(open_group(stream_of(&mut object)?, &record)?),
+            Edit::Stream(edit) => {
+                let has_loads =
+                    matches!(&edit, StreamEdit::Idempotence(Some(head)) if !head.loads.is_empty());
+                ensure(version >= versions::LOADS || !has_loads)?;
+                edit_stream(stream_of(&mut object)?, edit, context)?;
+            }
+            Edit::Group(record) => {
+                let (name, group) = open_group(stream_of(&mut object)?, &record)?;
+                ensure(version >= versions::RECORDED_MERGES || group.jumps.is_empty())?;
+                open = Some((name, group));
+            }
             Edit::InGroup(edit) => edit_group(&mut open.as_mut().ok_or(MISFIT)?.1, edit)?,
         }
         if number.is_multiple_of(EDITS_PER_PROGRESS_REPORT) {
@@ -124,7 +133,7 @@ fn edit_stream(stream: &mut Stream, edit: StreamEdit, context: &BlobContext<'_>)
         StreamEdit::Idempotence(Some(head)) => {
             let own = stream.idempotence_mut();
             (own.duration_s, own.pairs_max) = (head.duration_s, head.pairs_max);
-            (own.added, own.duplicates) = (head.added, head.duplicates);
+            (own.added, own.duplicates, own.loads) = (head.added, head.duplicates, head.loads);
         }
         StreamEdit::Pair { producer, id, entry } => stream.idempotence_mut().set_pair(&producer, &id, entry),
         StreamEdit::Policy(head) => stream.change_policy(|state| state.head = PolicyHead::clone(&head)),
@@ -153,13 +162,20 @@ fn open_group(stream: &mut Stream, record: &Bytes) -> Patched<(GroupName, Group)
     let mut reader = Reader::new(record);
     let kind = reader.byte()?;
     ensure(GroupRecord::TAGS.contains(&kind))?;
-    let GroupRecord { head, counts, policy, account } = GroupRecord::read(kind, &mut reader)?;
+    let GroupRecord { head, counts, policy, account, jumps } = GroupRecord::read(kind, &mut reader)?;
     let mut policies = policy.iter().chain(account.iter().flat_map(|account| &account.suspended_policy));
     ensure(policies.all(|policy| policy.name == head.name) && head.next_consumer <= CONSUMER_NUMBERS_MAX)?;
     let old =
         stream.groups.remove(&head.name).map_or_else(|| Group::new(head.last_id, None), Arc::unwrap_or_clone);
-    let mut group =
-        Group { last_id: head.last_id, entries_read: head.entries_read, counts, policy, account, ..old };
+    let mut group = Group {
+        last_id: head.last_id,
+        entries_read: head.entries_read,
+        counts,
+        policy,
+        account,
+        jumps,
+        ..old
+    };
     group.consumers.restore_next(head.next_consumer);
     Ok((head.name, group))
 }

@@ -115,6 +115,7 @@ fn group_edits(name: &GroupName, old: Option<&Group>, new: &Group, emit: Emit<'_
         counts: _,
         policy: _,
         account: _,
+        jumps: _,
         passed: _,
         pending,
         consumers,

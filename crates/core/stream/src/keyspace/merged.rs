@@ -1,4 +1,4 @@
-//! Which collections a restore has put back since their database was flushed, so that a join adds no member twice.
+//! Which keys a restore has put back since their database was flushed, so that a merge adds nothing twice.
 //!
 //! A record outlives its key, because workers empty a queue. It has only hashes, and no name.
 
@@ -30,11 +30,11 @@ pub(crate) struct KeyHash {
     name: u32,
 }
 
-/// How much of the collection of one point a key has got.
+/// How much of its contents at one point a key has got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PutBack {
     Whole,
-    /// So many of the saved members, in their order.
+    /// So many of the saved members, in their order, or of the saved entries.
     Partly {
         members: u64,
     },
@@ -79,10 +79,20 @@ impl MergedCollections {
     /// Whether the key may have had members of this point after it, other than by a merge of that point.
     pub fn may_overlap(&self, key: &StreamKey, point: u64, time: UnixMillis) -> bool {
         let is_flushed = self.flushed_at[index(key.database())].is_some_and(|at| at > time);
+        !is_flushed || self.has_other_point(key, point)
+    }
+
+    pub fn has_other_point(&self, key: &StreamKey, point: u64) -> bool {
         let hash = KeyHash::of(key);
         let mut records = self.by_key.range_from(&(hash, 0)).take_while(|((own, _), _)| *own == hash);
-        let has_other = records.any(|((_, own), _)| *own != point);
-        !is_flushed || has_other
+        records.any(|((_, own), _)| *own != point)
+    }
+
+    /// Lets a merge of this point put the key back again. The key may still have members of the point.
+    pub fn forget(&mut self, key: &StreamKey, point: u64) {
+        if self.by_key.remove(&(KeyHash::of(key), point)).is_some() {
+            self.record_load(key);
+        }
     }
 
     /// Follows a flush of the keys from one position up to another, or to the end.

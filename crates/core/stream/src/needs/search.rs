@@ -110,6 +110,9 @@ impl<'a> Search<'a> {
             self.span(stream, Span { count: span.count.saturating_add(removed), ..*span }, Depth::Blocks)?;
         }
         for (name, count) in &access.deliveries {
+            if stream.group(name).is_some_and(|group| !group.jumps.is_empty()) {
+                return Err(Unpredictable);
+            }
             if let Some(from) = stream.group(name).and_then(|group| group.last_id.successor()) {
                 self.span(
                     stream,

@@ -126,6 +126,7 @@ pub fn is_dump_of_value(payload: &Bytes) -> bool {
 /// [`dump_version`] for records with their lengths, as a backup has them.
 pub fn records_version(records: &Bytes) -> u32 {
     match split_records(records).map_while(Result::ok).filter_map(|record| record.first().copied()).max() {
+        Some(tag::IDEMPOTENCE_WITH_LOADS..) => versions::LOADS,
         Some(tag::EXPIRING_FIELD..) => versions::FIELD_DEADLINES,
         Some(tag::TIME_EPOCH..) => versions::TIME_RESET,
         Some(tag::GROUP_WITH_ACCOUNT..) => versions::ACCOUNTS,

@@ -22,9 +22,10 @@ use crate::stream::account::GroupAccount;
 use crate::stream::block::Block;
 use crate::stream::consumer::{Consumer, ConsumerId};
 use crate::stream::counts::GroupCounts;
-use crate::stream::group::Group;
+use crate::stream::group::{Group, Jump};
 use crate::stream::group_policy::GroupPolicyState;
 use crate::stream::idempotence::Idempotence;
+use crate::stream::loads::Loads;
 use crate::stream::pending::{Owner, PendingRecord};
 use crate::stream::row::Row;
 use crate::stream::section::Summary;
@@ -138,6 +139,7 @@ pub(crate) struct IdempotenceHead {
     pub pairs_max: Option<u32>,
     pub added: u64,
     pub duplicates: u64,
+    pub loads: Loads,
 }
 
 pub(crate) struct PairItem {
@@ -167,7 +169,7 @@ wire_struct! {
     PendingItem { id, consumer, delivery_time, delivery_count }
     UnownedItem { id, delivery_count }
     SettingsTail { idempotent_s, idempotent_pairs_max }
-    IdempotenceHead { duration_s, pairs_max, added, duplicates }
+    IdempotenceHead { loads: extended, duration_s, pairs_max, added, duplicates }
     PairItem { producer, id, entry }
     SessionHead { id, next, last_seen }
     HistoryHead { last_blob, disk_held_until }
@@ -232,7 +234,11 @@ impl Record<'_> {
                 let Settings { idempotent_s, idempotent_pairs_max, .. } = **settings;
                 put(out, tag::SETTINGS, &SettingsTail { idempotent_s, idempotent_pairs_max });
             }
-            Self::Idempotence(idempotence) => put(out, tag::IDEMPOTENCE, &idempotence_head(idempotence)),
+            Self::Idempotence(idempotence) => {
+                let kind =
+                    if idempotence.loads.is_empty() { tag::IDEMPOTENCE } else { tag::IDEMPOTENCE_WITH_LOADS };
+                put(out, kind, &idempotence_head(idempotence));
+            }
             Self::Pair(pair, delayed) => {
                 put(out, if delayed.is_some() { tag::DELAYED_PAIR } else { tag::PAIR }, pair);
                 if let Some(entry) = &delayed {
@@ -293,8 +299,8 @@ fn stream_head(key: &StreamKey, stream: &Stream) -> StreamHead {
 fn encode_group(name: &GroupName, group: &Group, out: &mut Vec<u8>) {
     let Group { last_id, entries_read, .. } = *group;
     let head = GroupHead { name: name.clone(), last_id, entries_read, next_consumer: group.consumers.next() };
-    GroupRecord { head, counts: group.counts, policy: group.policy.clone(), account: group.account.clone() }
-        .write(out);
+    let (policy, account, jumps) = (group.policy.clone(), group.account.clone(), group.jumps.clone());
+    GroupRecord { head, counts: group.counts, policy, account, jumps }.write(out);
 }
 
 pub(crate) fn consumer_head(id: ConsumerId, consumer: &Consumer) -> ConsumerHead {
@@ -312,6 +318,7 @@ pub(crate) fn idempotence_head(idempotence: &Idempotence) -> IdempotenceHead {
         pairs_max: idempotence.pairs_max,
         added: idempotence.added,
         duplicates: idempotence.duplicates,
+        loads: idempotence.loads.clone(),
     }
 }
 
@@ -330,22 +337,32 @@ pub(crate) struct GroupRecord {
     pub counts: Option<GroupCounts>,
     pub policy: Option<Box<GroupPolicyState>>,
     pub account: Option<Box<GroupAccount>>,
+    pub jumps: Vec<Jump>,
 }
 
 impl GroupRecord {
-    pub const TAGS: [u8; 4] =
-        [tag::GROUP, tag::GROUP_EXTENDED, tag::GROUP_WITH_ACCOUNT, tag::GROUP_WITH_FIELDS];
+    pub const TAGS: [u8; 5] = [
+        tag::GROUP,
+        tag::GROUP_EXTENDED,
+        tag::GROUP_WITH_ACCOUNT,
+        tag::GROUP_WITH_FIELDS,
+        tag::GROUP_WITH_JUMPS,
+    ];
 
     pub fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let head = GroupHead::decode(reader)?;
         let (counts, policy) = if kind == tag::GROUP { (None, None) } else { WireValue::decode(reader)? };
         let account = (kind >= tag::GROUP_WITH_ACCOUNT).then(|| WireValue::decode(reader)).transpose()?;
-        Ok(Self { head, counts, policy, account })
+        let jumps = if kind == tag::GROUP_WITH_JUMPS { WireValue::decode(reader)? } else { Vec::new() };
+        Ok(Self { head, counts, policy, account, jumps })
     }
 
     pub fn write(self, out: &mut Vec<u8>) {
-        let Self { head, counts, policy, account } = self;
+        let Self { head, counts, policy, account, jumps } = self;
         match account {
+            Some(account) if !jumps.is_empty() => {
+                ((tag::GROUP_WITH_JUMPS, head), ((counts, policy), (account, jumps))).encode(out)
+            }
             Some(account) => {
                 let has_fields = policy.iter().chain(&account.suspended_policy).any(|policy| {
                     policy.fields != Default::default()

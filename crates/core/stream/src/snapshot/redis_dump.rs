@@ -146,6 +146,7 @@ fn take_idempotence(restore: &mut StreamRestore, foreign: &Idempotence<'_>) -> R
         pairs_max: within(foreign.ids_max, IDEMPOTENT_PAIRS_MAX),
         added: foreign.added,
         duplicates: foreign.duplicates,
+        loads: Default::default(),
     };
     restore.take_idempotence(&head).map_err(malformed)?;
     let mut bytes = 0usize;

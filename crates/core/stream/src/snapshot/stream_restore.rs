@@ -73,7 +73,9 @@ impl StreamRestore {
             tag::CONSUMER => self.take_consumer(&ConsumerHead::decode(reader)?),
             tag::PENDING => self.take_pending(&PendingItem::decode(reader)?, None),
             tag::UNOWNED => self.take_unowned(&UnownedItem::decode(reader)?, None),
-            tag::IDEMPOTENCE => self.take_idempotence(&IdempotenceHead::decode(reader)?),
+            tag::IDEMPOTENCE | tag::IDEMPOTENCE_WITH_LOADS => {
+                self.take_idempotence(&IdempotenceHead::decode(reader)?)
+            }
             tag::PAIR => self.take_pair(&PairItem::decode(reader)?),
             tag::PENDING_EXTENDED => {
                 let (item, connection) = WireValue::decode(reader)?;
@@ -146,7 +148,7 @@ impl StreamRestore {
         for name in record.dead_letter_names() {
             *name = Bytes::copy_from_slice(name);
         }
-        let GroupRecord { head, counts, mut policy, mut account } = record;
+        let GroupRecord { head, counts, mut policy, mut account, jumps } = record;
         self.take_group(head)?;
         let (name, group) = self.group.as_mut().expect("it was just taken");
         for origin in account.iter_mut().flat_map(|account| &mut account.origins) {
@@ -161,6 +163,7 @@ impl StreamRestore {
         group.counts = counts;
         group.policy = policy;
         group.account = account;
+        group.jumps = jumps;
         Ok(())
     }
 
@@ -334,6 +337,7 @@ impl StreamRestore {
         idempotence.pairs_max = head.pairs_max;
         idempotence.added = head.added;
         idempotence.duplicates = head.duplicates;
+        idempotence.loads.clone_from(&head.loads);
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
+use rivermark_commands::codec::wire_struct;
 use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::dead_letter::Origin;
 use rivermark_commands::outcome::Account;
@@ -46,7 +47,18 @@ pub(crate) struct Group {
     /// The offers that no longer lie after the cursor. It is counted apart from their ends, so that a forgotten end shows.
     pub passed: u64,
     pub jobs: Jobs,
+    /// In order. Only a group with an account has any.
+    pub jumps: Vec<Jump>,
 }
+
+/// Once the group has read all entries up to `from`, its cursor moves to `to`. See `jumps.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Jump {
+    pub from: EntryId,
+    pub to: EntryId,
+}
+
+wire_struct! { Jump { from, to } }
 
 /// A consumer that gets entries, and the connection on which it does.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +81,7 @@ impl Group {
             account: None,
             passed: 0,
             jobs: Jobs::default(),
+            jumps: Vec::new(),
         }
     }
 

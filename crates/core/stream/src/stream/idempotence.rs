@@ -13,12 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_commands::command::{IdempotentId, Settings};
+use rivermark_commands::command::{IdempotentId, LoadBatch, Settings};
 use rivermark_commands::outcome::IdempotenceInfo;
 use rivermark_types::{EntryId, UnixMillis};
 
 use crate::chunk_map::side_by_side;
 use crate::sizes;
+use crate::stream::loads::Loads;
 
 /// A stream's pairs (an idempotent id and its entry), and the limits that apply to them.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +32,7 @@ pub(crate) struct Idempotence {
     pub added: u64,
     /// How many entries were not added because they already had been.
     pub duplicates: u64,
+    pub loads: Loads,
     producers: BTreeMap<Bytes, Arc<Producer>>,
     oldest: BTreeSet<(EntryId, Bytes)>,
     /// The size of all producers and their pairs.
@@ -53,12 +55,23 @@ impl Idempotence {
     /// Drops the pairs that are too old.
     pub fn forget_old(&mut self, now: UnixMillis, settings: &Settings) {
         let duration_ms = self.duration_ms(settings);
+        let mut forgotten = None;
         while let Some((id, producer)) = self.oldest.first().cloned() {
             if !is_old(id, duration_ms, now) {
                 break;
             }
             self.forget_first(&producer);
+            forgotten = Some(id);
         }
+        if let Some(id) = forgotten {
+            self.loads.expire(id);
+        }
+    }
+
+    /// Counts the entry of a pair that a load has just added. Each such pair has a producer of its own, so only its age removes it.
+    pub fn count_loaded(&mut self, pair: &IdempotentId, batch: LoadBatch) {
+        let kept_under = self.producers.get(&pair.producer).and_then(|pairs| pairs.entries.get(&pair.id));
+        self.loads.count(batch, kept_under.copied().unwrap_or_default());
     }
 
     /// The entry that a pair stands for. The caller must drop old pairs first.
@@ -131,6 +144,7 @@ impl Idempotence {
             self.producers.clear();
             self.oldest.clear();
             self.bytes = 0;
+            self.loads.expire(EntryId::MAX);
         }
     }
 
@@ -141,12 +155,14 @@ impl Idempotence {
             moved.restore(producer.clone(), id.clone(), EntryId::new(at.ms.saturating_sub(back_ms), at.seq));
             moved.mark_delayed(producer, id, self.delayed_entry(producer, id).unwrap_or(at));
         }
+        moved.loads = std::mem::take(&mut self.loads);
+        moved.loads.set_back(back_ms);
         *self = moved;
     }
 
     /// The limits with only these pairs.
     pub fn excerpt<'a>(&self, wanted: impl Iterator<Item = &'a IdempotentId>) -> Self {
-        let mut excerpt = self.bounds();
+        let mut excerpt = Self { loads: self.loads.clone(), ..self.bounds() };
         for IdempotentId { producer, id } in wanted {
             if let Some(entry) = self.producers.get(producer).and_then(|pairs| pairs.entries.get(id)) {
                 excerpt.restore(producer.clone(), id.clone(), *entry);
@@ -216,7 +232,7 @@ impl Idempotence {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        sizes::IDEMPOTENCE + self.bytes
+        sizes::IDEMPOTENCE + self.bytes + self.loads.memory_bytes()
     }
 
     pub fn is_valid(&self) -> bool {

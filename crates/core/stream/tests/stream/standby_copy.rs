@@ -71,6 +71,19 @@ impl StandbyCopy {
         assert_eq!(summaries(&self.machine), summaries(source), "point {point}");
     }
 
+    /// Whether a copy at this version takes the keys of `source`.
+    pub fn takes(version: u32, source: &Machine) -> bool {
+        let delta = Delta::compared(Vec::new(), all_keys(), source, Selection::default());
+        let (page, _) = delta.deferring_arrivals(false).next_page(&NoBlobs).expect("nothing is cold");
+        let stage = StandbyCommand::Stage {
+            epoch: EPOCH,
+            point: 1,
+            mode: StageMode::Hidden,
+            fragments: page.fragments,
+        };
+        Self::at_version(Settings::default(), version).apply(0, stage.into()) == Outcome::Done
+    }
+
     fn apply(&mut self, now: u64, command: Command) -> Outcome {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         part.push(&command);

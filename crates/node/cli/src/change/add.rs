@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use ring::digest;
 use rivermark_input::fields::{self, Fields};
 use rivermark_inspect::{
-    COMMANDS_MAX, CommandReply, Id, ListRequest, Listing, StreamColumn, StreamRow, Text,
+    COMMANDS_MAX, CommandReply, CommandsRequest, Id, ListRequest, Listing, LoadBatch, StreamColumn,
+    StreamRow, Text,
 };
+use rivermark_output::gaps::{Gap, Gaps};
 use rivermark_output::human::count;
 use rivermark_output::{say, say_err};
 use rivermark_types::glob::glob_matches;
@@ -42,6 +44,13 @@ pub async fn run(client: &Client, arguments: &AddArguments) -> anyhow::Result<Ve
         last_ids: BTreeMap::new(),
         repeated: 0,
         skipped: 0,
+        gaps: Gaps::default(),
+        load: arguments.idempotent_id.as_ref().map(|id| LoadBatch {
+            load: digest_of([id.as_ref()]) as u64,
+            run: rand::random(),
+            accepted: 0,
+        }),
+        accepted: BTreeMap::new(),
         destination: (arguments.stream.db, arguments.stream.name.clone()),
     };
     let result = if arguments.fields.is_empty() {
@@ -58,17 +67,32 @@ pub async fn run(client: &Client, arguments: &AddArguments) -> anyhow::Result<Ve
             count(producer.added)
         );
     }
-    if producer.skipped > 0 {
-        say_err!(
-            "rivermark: skipped, because they were saved from other streams: {}. To add all, write '*' --saved",
-            count(producer.skipped)
-        );
+    let Producer { added, repeated, skipped, mut gaps, .. } = producer;
+    if result.is_err() && added > 0 && gaps.is_empty() {
+        gaps.add_at_least(Gap::Entries, 1, || format!("entry {} of the input, and all after it", added + 1));
     }
-    match producer.added {
-        0 if result.is_ok() && producer.skipped == 0 => say_err!("rivermark: the input has no entries"),
-        0 => result?,
-        added => result.with_context(|| format!("stopped after adding {}", count(added)))?,
+    if skipped > 0 {
+        let line = "skipped, because they were saved from other streams";
+        if arguments.saved {
+            say_err!("rivermark: {line}: {}. To add all, write '*' --saved", count(skipped));
+        } else {
+            gaps.add_many(Gap::Entries, skipped, || format!("{line}: {}", count(skipped)));
+            gaps.advise(
+                Gap::Entries,
+                "To add all, write '*' --saved. To add only those of this stream, add --saved",
+            );
+        }
     }
+    if arguments.stream.format == ReportFormat::Json && !gaps.is_empty() {
+        say!("{}", serde_json::json!({ "gaps": gaps.json() }));
+    }
+    let verdict = gaps.conclude(|line| say_err!("{line}"));
+    match added {
+        0 if result.is_ok() && skipped == 0 => say_err!("rivermark: the input has no entries"),
+        _ if added == repeated => result?,
+        _ => result.with_context(|| format!("stopped after adding {}", count(added - repeated)))?,
+    }
+    verdict?;
     Ok(Verdict::Done)
 }
 
@@ -112,6 +136,12 @@ fn is_unavailable(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(Failure::Unavailable(_)))
 }
 
+/// Whether a node of 0.7.0, which cannot read the request, or a cluster that has not finished its upgrade has refused a load.
+fn is_too_old(error: &anyhow::Error) -> bool {
+    let text = error.to_string();
+    text.starts_with("the body must be JSON") || text.starts_with("a load needs cluster version")
+}
+
 struct Producer<'a> {
     client: &'a Client,
     arguments: &'a AddArguments,
@@ -126,6 +156,11 @@ struct Producer<'a> {
     repeated: u64,
     /// The saved entries of other streams.
     skipped: u64,
+    gaps: Gaps,
+    /// `None` without `--idempotent-id`, and once the cluster has turned out to be too old for loads.
+    load: Option<LoadBatch>,
+    /// How many entries each stream has accepted from this run, as new or as duplicates.
+    accepted: BTreeMap<(u8, Text), u64>,
     /// The database and the stream of the current batch.
     destination: (u8, Text),
 }
@@ -176,10 +211,7 @@ impl Producer<'_> {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Err(error) if error.to_string().starts_with("WRONGTYPE") => {
-                    bail!(
-                        "{error}: `{}` is not a stream, and `rivermark get` shows its value",
-                        self.destination.1
-                    )
+                    return Err(self.explain(&error.to_string()));
                 }
                 replies => break replies?,
             }
@@ -190,27 +222,56 @@ impl Producer<'_> {
         let last = self.added + replies.len() as u64;
         for (number, reply) in (self.added + 1..).zip(replies) {
             self.added += reply.count();
+            *self.accepted.entry(self.destination.clone()).or_default() += reply.count();
             self.repeated += u64::from(matches!(reply, CommandReply::Added(id) if Some(id) <= last_before));
             match (reply, stream.format) {
                 (CommandReply::Added(id), ReportFormat::Json) => say!("{}", serde_json::json!({ "id": id })),
                 (CommandReply::Added(id), ReportFormat::Table) => say!("{id}"),
                 (CommandReply::Error(error), _) => {
-                    refused.push(number.to_string());
+                    refused.push(number);
                     reason.get_or_insert(error);
                 }
                 _ => bail!("the node's response has no id"),
             }
         }
-        reason.map_or(Ok(()), |reason| {
-            bail!("of the first {last} entries, all were added except {}: {reason}", refused.join(", "))
-        })
+        let Some(reason) = reason else { return Ok(()) };
+        let numbers = Vec::from_iter(refused.iter().map(u64::to_string)).join(", ");
+        let line = match refused[..] {
+            [first, ..] if last - first + 1 == refused.len() as u64 => {
+                format!("entry {first} of the input, and all after it")
+            }
+            _ => format!("of the first {last} entries of the input: {numbers}; and all later ones"),
+        };
+        self.gaps.add_at_least(Gap::Entries, refused.len() as u64, || line);
+        Err(self.explain(&reason))
+    }
+
+    fn explain(&self, error: &str) -> anyhow::Error {
+        if error.starts_with("WRONGTYPE") {
+            anyhow!("{error}: `{}` is not a stream, and `rivermark get` shows its value", self.destination.1)
+        } else {
+            anyhow!("{error}")
+        }
     }
 
     async fn send(&mut self, commands: Vec<Vec<Text>>) -> anyhow::Result<Vec<CommandReply>> {
         if self.arguments.idempotent_id.is_some() && !self.last_ids.contains_key(&self.destination) {
             self.last_ids.insert(self.destination.clone(), last_id(self.client, &self.destination).await?);
         }
-        send_all(self.client, self.destination.0, commands).await
+        let accepted = self.accepted.get(&self.destination).copied().unwrap_or(0);
+        let load = self.load.map(|load| LoadBatch { accepted, ..load });
+        let request = CommandsRequest { db: self.destination.0, commands, load };
+        match send_all(self.client, &request).await {
+            Err(error) if load.is_some() && is_too_old(&error) => {
+                say_err!(
+                    "rivermark: warning: until `rivermark cluster finish-upgrade`, the stream recognises these entries only for its \
+                     IDMP-DURATION, and a later run adds them again"
+                );
+                self.load = None;
+                send_all(self.client, &CommandsRequest { load: None, ..request }).await
+            }
+            replies => replies,
+        }
     }
 
     fn xadd(&mut self, number: u64, fields: Fields) -> Vec<Text> {
@@ -234,16 +295,20 @@ impl Producer<'_> {
         if self.arguments.fields.is_empty() {
             parts.extend(fields.iter().flat_map(|(name, value)| [&name[..], &value[..]]));
         }
-        let mut hash = digest::Context::new(&digest::SHA256);
-        for part in parts {
-            hash.update(&(part.len() as u64).to_be_bytes());
-            hash.update(part);
-        }
-        let digest = u128::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("it has 32 bytes"));
+        let digest = digest_of(parts);
         let copy = self.copies.entry(digest).or_default();
         *copy += 1;
         format!("cli-{digest:032x}-{copy}")
     }
+}
+
+fn digest_of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u128 {
+    let mut hash = digest::Context::new(&digest::SHA256);
+    for part in parts {
+        hash.update(&(part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    u128::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("it has 32 bytes"))
 }
 
 /// The database, the stream and the fields for an object of the input. `None` if `import` has saved it from a stream that is not
@@ -262,7 +327,16 @@ fn route(
     }
     ensure!(!saved, "the input is not a file that `import` has saved: leave --saved out");
     match ["value_bytes", "fields_left_out", "fields"].map(member) {
-        [Some(_), Some(_), Some(fields)] => Ok(Some((named, parse_fields(fields)?))),
+        [Some(sizes), Some(left_out), Some(fields)] => {
+            let fields = parse_fields(fields)?;
+            let sizes: Vec<usize> = serde_json::from_slice(sizes).context("invalid `value_bytes`")?;
+            let is_clipped = fields.iter().zip(sizes).any(|((_, value), size)| value.len() < size);
+            ensure!(
+                !is_clipped && left_out[..] == *b"0",
+                "the next entry was shortened for display: export it with `rivermark peek --json`"
+            );
+            Ok(Some((named, fields)))
+        }
         _ => Ok(Some((named, object))),
     }
 }

@@ -135,8 +135,8 @@ pub struct AddArguments {
     /// Id of the entry, instead of one from the time
     #[arg(long, requires = "fields", value_parser = id)]
     pub id: Option<Id>,
-    /// Add the entry, or each entry of the input, only once, however often the command runs with this text within the stream's
-    /// IDMP-DURATION (100 s by default)
+    /// Add the entry, or each entry of the input, only once, however often the command runs with this text. After the stream's
+    /// IDMP-DURATION (100 s by default), a repeat is refused
     #[arg(long, value_name = "TEXT", conflicts_with = "id", value_parser = text())]
     pub idempotent_id: Option<Text>,
     #[command(flatten)]

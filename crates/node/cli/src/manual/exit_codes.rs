@@ -1,4 +1,4 @@
-//! What the exit codes of each subcommand mean, for the manual pages and `docs/reference/exit-codes.md`. Released codes never change.
+//! What the exit codes of each subcommand mean, for the manual pages and `docs/reference/exit-codes.md`. A released code changes only where 0 was untrue.
 
 pub(super) struct ExitCodes {
     /// Each stands for its own subcommands too.
@@ -21,7 +21,8 @@ const REFUSED: &str = "The command was refused, or the node is unreachable";
 pub(super) const EXIT_CODES: &[ExitCodes] = &[
     codes(&["streams", "groups", "queues"], "A condition of `--fail-if` holds, or the stream or group does not exist", UNKNOWN),
     codes(&["top", "peek", "keys", "get", "channels"], "The stream, group or key does not exist", UNKNOWN),
-    codes(&["add", "consume", "ack", "trim", "seek", "delete", "policy", "dead-letters"],
+    codes(&["add"], "", "An entry was refused or left out, or the node is unreachable"),
+    codes(&["consume", "ack", "trim", "seek", "delete", "policy", "dead-letters"],
         "The stream, group, key or entry does not exist", REFUSED),
     codes(&["users", "usage", "limits", "clients"], "The user does not exist", REFUSED),
     codes(&["cluster status"], "The node is unreachable. With `--exit-code` instead: the cluster is degraded",
@@ -29,11 +30,11 @@ pub(super) const EXIT_CODES: &[ExitCodes] = &[
     codes(&["cluster"], "The change was refused, its goal was cancelled or replaced, or the command timed out or failed", ""),
     codes(&["doctor"], "A check has found a problem, or the node is unreachable", ""),
     codes(&["health"], "The node is not ready, or is unreachable", ""),
-    codes(&["backup"], "No backup was written. With `--list` or `--verify`: a file is bad", ""),
-    codes(&["restore"], "The restore failed, a stream cannot be merged, or a key or a BullMQ queue was left out without `--skip-existing`", ""),
-    codes(&["import"], "The source and the target are not equal. With `--standby`: the target is already promoted, or lacks room for the first point",
+    codes(&["backup"], "No backup was written, it has a gap, or an old one could not be deleted. With `--list` or `--verify`: a file is bad", ""),
+    codes(&["restore"], "The restore failed, or has left a gap", ""),
+    codes(&["import"], "The target has a gap, or would have one. With `--standby`: the target is already promoted, or lacks room for the first point",
         "The import did not finish. With `--standby`: the target was promoted meanwhile, the source has lost data, or a cluster's version is too old"),
-    codes(&["promote"], "", "The promotion was refused or may be unfinished, or the node is unreachable"),
+    codes(&["promote"], "The cluster is promoted, but has a gap", "The promotion was refused or may be unfinished, or the node is unreachable"),
     codes(&["chaos"], "The run has findings", "The run could not reach a verdict"),
     codes(&["dev", "server", "bench", "context", "logins", "erase-deleted", "lost-writes", "fork", "secret", "completions", "man-pages"],
         "The command has failed", ""),

@@ -191,6 +191,11 @@ fn an_idempotent_load_can_be_repeated_and_extended() {
     shell.run("sed '1a 999' a.csv | rivermark add s --csv --idempotent-id x").ends(0, "at least 151 of 152");
     assert_eq!(shell.last_words("rivermark add s n=0 --idempotent-id first 2>/dev/null"), single);
     assert_eq!(shell.last_words("rivermark peek s --since 1h | wc -l"), "153");
+    shell.server.perform("XCFGSET s IDMP-DURATION 1");
+    shell
+        .run("rivermark add s --csv --file a.csv --idempotent-id x")
+        .ends(2, "entry 1 of the input, and all after it");
+    assert_eq!(shell.last_words("rivermark peek s --since 1h | wc -l"), "153");
     shell.run("rivermark add t --csv --file a.csv --id 5").ends(2, "leave --id out");
     shell.run(r"printf 'a\r\n\r\nb=c' | rivermark add t --lines=text").printed();
     assert_eq!(shell.last_words("rivermark peek t"), "text=a text=b=c");
@@ -303,4 +308,45 @@ fn a_list_that_a_script_pops_is_shown_as_a_queue_and_can_be_deleted() {
     shell.server.connect().check("LLEN jobs", ":2");
     shell.run("rivermark delete value jobs").ends(0, "2 items");
     shell.server.connect().check("EXISTS jobs notes", ":1");
+}
+
+#[test]
+fn a_load_that_fills_its_stream_names_the_first_entry_that_is_missing() {
+    let shell = Shell::new(&[]);
+    shell.server.perform("XGROUP CREATE s g 0 MKSTREAM\nXCFGSET s FULL-ERROR 1 RETAIN-BYTES 20000");
+    let printed = shell.run("seq 40000 | rivermark add s --lines --json 2>/dev/null; test $? = 2").printed();
+    let last: Value = serde_json::from_str(printed.lines().last().expect("a line")).expect("JSON");
+    let line = format!("entry {} of the input, and all after it", printed.lines().count());
+    assert_eq!(
+        (&last["gaps"][0]["lines"], &last["gaps"][0]["is_lower_bound"]),
+        (&json!([line]), &json!(true))
+    );
+}
+
+#[test]
+fn limits_takes_the_values_that_it_prints() {
+    let shell = Shell::new(&[]);
+    shell.server.perform("ACL SETUSER a on nopass\nACL SETUSER b on nopass");
+    let values = "--connections 12,000 --write-rate 1500001 --script-share 10";
+    shell
+        .run(&format!(
+            "rivermark limits set --for-user a {values} && rivermark limits set --db 1 --memory 1g --disk 3gb"
+        ))
+        .printed();
+    let printed = shell.run("rivermark limits list").printed();
+    let options = |names: &[&str]| {
+        let value = |name: &str| printed.split_once(&format!("{name} "))?.1.split([',', ' ', '\n']).next();
+        Vec::from_iter(names.iter().map(|name| format!("--{name} {}", value(name).expect(name)))).join(" ")
+    };
+    let [of_user, of_database] =
+        [&["connections", "write-rate", "script-share"][..], &["memory", "disk"]].map(options);
+    shell
+        .run(&format!(
+            "rivermark limits set --for-user b {of_user} && rivermark limits set --db 2 {of_database}"
+        ))
+        .printed();
+    let stored = shell.run("rivermark limits list --json").printed();
+    for value in ["12000", "1500001", "1000000000", "3221225472"] {
+        assert_eq!(stored.matches(value).count(), 2, "{value}: {printed}{stored}");
+    }
 }

@@ -195,6 +195,7 @@ impl Edits {
             topology,
             missing_shards: Vec::new(),
             is_one_instant: true,
+            torn: Default::default(),
         })?;
         Ok(writer.out)
     }

@@ -1,14 +1,19 @@
 //! A directory or a bucket's prefix with periodic backups, for schedulers that have no shell to name them and to delete old ones.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use rivermark_output::gaps::Gaps;
 use rivermark_output::result::{self, json};
+use rivermark_output::shell::quote;
 use rivermark_output::{human, say};
 
 use crate::bucket::{Prefix, is_url};
 use crate::clock;
+use crate::reader::{BackupFile, BadFile};
+use crate::report::add_gaps_of_backup;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -30,7 +35,8 @@ impl Series {
         self.directory.join(name_at(self.now_ms))
     }
 
-    /// Deletes the backups of the series that are older than this. Their names count, because copying a file changes its times.
+    /// Deletes the backups of the series that are older than this, except each cluster's newest complete one. Their names count,
+    /// because copying a file changes its times.
     pub(crate) fn prune(&self, keep_days: u32) -> anyhow::Result<()> {
         let oldest = name_at(self.now_ms.saturating_sub(u64::from(keep_days) * DAY_MS));
         let failed = || format!("the backup is complete, but {} cannot be listed", self.directory.display());
@@ -42,19 +48,37 @@ impl Series {
             }
             None => file_names(&self.directory),
         };
+        let mut names: Vec<String> = names.with_context(failed)?;
+        names.retain(|name| has_shape_of(name, &oldest));
+        names.sort_by(|one, other| other.cmp(one));
         let (mut removed, mut errors) = (Vec::new(), Vec::new());
-        for name in names.with_context(failed)?.iter().filter(|name| precedes(name, &oldest)) {
+        let mut kept = Kept::default();
+        // The recent backups matter only if there are old ones.
+        for name in names.iter().filter(|_| names.last().is_some_and(|last| *last < oldest)) {
             let path = self.directory.join(name);
+            let is_needed = kept.add(&path, *name == name_at(self.now_ms));
+            match is_needed {
+                _ if *name >= oldest => continue,
+                Ok(false) => {}
+                Ok(true) => {
+                    say!("kept {}, which is the last backup of another cluster", quote(&path));
+                    continue;
+                }
+                Err(error) => {
+                    errors.push(format!("{error:#}, so it may be the last backup of a cluster"));
+                    continue;
+                }
+            }
             let deleted = match &bucket {
                 Some(prefix) => prefix.delete(name),
                 None => fs::remove_file(&path).map_err(Into::into),
             };
             match deleted {
                 Ok(()) => {
-                    say!("deleted {}", path.display());
+                    say!("deleted {}", quote(&path));
                     removed.push(path.display().to_string());
                 }
-                Err(error) => errors.push(format!("{}: {error:#}", path.display())),
+                Err(error) => errors.push(format!("{}: {error:#}", quote(&path))),
             }
         }
         result::record(json!({ "deleted": removed }));
@@ -67,6 +91,48 @@ impl Series {
     }
 }
 
+/// The clusters that have a backup which stays. It gets the backups from the newest to the oldest.
+#[derive(Default)]
+struct Kept {
+    with_complete: BTreeSet<u128>,
+    with_any: BTreeSet<u128>,
+}
+
+impl Kept {
+    /// Returns whether a backup is its cluster's newest complete one, or its newest of all. `is_intact`: it was just written.
+    ///
+    /// # Errors
+    /// The file cannot be read, although it may be intact.
+    fn add(&mut self, path: &Path, is_intact: bool) -> anyhow::Result<bool> {
+        match self.examine(path, is_intact) {
+            Err(error) if is_useless(&error) => Ok(false),
+            other => other,
+        }
+    }
+
+    fn examine(&mut self, path: &Path, is_intact: bool) -> anyhow::Result<bool> {
+        let file = BackupFile::open(path, 1)?;
+        let Some(cluster) = file.topology.cluster_id().filter(|id| !self.with_complete.contains(id)) else {
+            return Ok(false);
+        };
+        let mut gaps = Gaps::default();
+        add_gaps_of_backup(&mut gaps, &file.summary.missing_shards, &file.topology);
+        if !gaps.is_empty() || !file.summary.earlier.is_empty() {
+            return Ok(self.with_any.insert(cluster));
+        }
+        // A damaged backup must not displace an earlier one.
+        match if is_intact { Ok(()) } else { file.check_frames(|_| ()) } {
+            Ok(()) => Ok(self.with_complete.insert(cluster)),
+            Err(error) if is_useless(&error) => Ok(self.with_any.insert(cluster)),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn is_useless(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<BadFile>().is_some_and(BadFile::is_useless)
+}
+
 fn file_names(directory: &Path) -> anyhow::Result<Vec<String>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
@@ -76,10 +142,10 @@ fn name_at(unix_ms: u64) -> String {
     format!("rivermark-{}Z.backup", human::utc(unix_ms).replace(' ', "T").replace(':', ""))
 }
 
-/// Whether `name` belongs to the series, and is earlier than `other`, which does.
-fn precedes(name: &str, other: &str) -> bool {
+/// Whether `name` belongs to the series, as `other` does.
+fn has_shape_of(name: &str, other: &str) -> bool {
     let shape = |name: &str| name.replace(|character: char| character.is_ascii_digit(), "0");
-    shape(name) == shape(other) && name < other
+    shape(name) == shape(other)
 }
 
 #[cfg(test)]

@@ -59,6 +59,8 @@ struct Candidate {
     replayed: Replayed,
     gaps: Vec<BlobLocation>,
     images: BTreeMap<ImageId, SlotRanges>,
+    /// Whether a data directory has committed writes that the replay lacks.
+    is_behind: bool,
 }
 
 impl Sources {
@@ -66,6 +68,9 @@ impl Sources {
         let mut sources = Self::default();
         match choose(replicas, ShardId::METADATA, METADATA) {
             Ok(chosen) => {
+                if chosen.is_behind {
+                    sources.incomplete_shards.insert(ShardId::METADATA);
+                }
                 let metadata = downcast::<rivermark_cluster::Machine>(chosen.replayed.machine);
                 let topology = (*metadata.topology()).clone();
                 sources.committed.point = topology.standby().point;
@@ -117,7 +122,11 @@ impl Sources {
     }
 
     /// Removed shards must come last.
-    fn add(&mut self, shard: ShardId, Candidate { directory, replayed, gaps, images, .. }: Candidate) {
+    fn add(
+        &mut self,
+        shard: ShardId,
+        Candidate { directory, replayed, gaps, images, is_behind, .. }: Candidate,
+    ) {
         let machine = downcast::<Machine>(replayed.machine);
         let slot_epoch = machine.slot_epoch();
         let mut slots = slot_ranges(&machine.bounds().slots);
@@ -141,6 +150,9 @@ impl Sources {
         self.held_dead_letters.extend(machine.held_dead_letters());
         self.has_values |= machine.has_values();
         self.report_gaps(shard, &gaps);
+        if is_behind {
+            self.incomplete_shards.insert(shard);
+        }
         self.shards.insert(shard, Source { directory, has_gaps: !gaps.is_empty(), slot_epoch, slots });
     }
 
@@ -214,8 +226,8 @@ fn choose(replicas: &Replicas, shard: ShardId, kind: MachineKind) -> Result<Cand
         }
     }
     let chosen = best.ok_or(damage.map(|(_, damage)| damage))?;
-    report_choice(replicas, shard, &chosen);
-    Ok(chosen)
+    let is_behind = report_choice(replicas, shard, &chosen);
+    Ok(Candidate { is_behind, ..chosen })
 }
 
 fn replay(
@@ -238,10 +250,11 @@ fn replay(
         machine.apply_payload(payload, blobs).map(|_| ControlFlow::Continue(()))
     })?;
     record_image(&mut *replayed.machine);
-    Ok(Candidate { directory, log_end, replayed, gaps, images })
+    Ok(Candidate { directory, log_end, replayed, gaps, images, is_behind: false })
 }
 
-fn report_choice(replicas: &Replicas, shard: ShardId, chosen: &Candidate) {
+/// Returns whether the chosen replica lacks committed writes.
+fn report_choice(replicas: &Replicas, shard: ShardId, chosen: &Candidate) -> bool {
     let directory = &replicas.directories[chosen.directory];
     match chosen.replayed.missing_image {
         None => {
@@ -253,15 +266,17 @@ fn report_choice(replicas: &Replicas, shard: ShardId, chosen: &Candidate) {
             directory.name
         ),
     }
-    for other in
-        replicas.directories.iter().filter(|other| directory.data.lacks_commit_of(&other.data, shard))
-    {
+    let further = Vec::from_iter(
+        replicas.directories.iter().filter(|other| directory.data.lacks_commit_of(&other.data, shard)),
+    );
+    for other in &further {
         say_err!(
             "warning: shard {shard}: {} has committed writes that {} lacks. Back it up separately to save them",
             other.name,
             directory.name
         );
     }
+    chosen.replayed.missing_image.is_some() || !further.is_empty()
 }
 
 fn slot_ranges(ranges: &[(Slot, Slot)]) -> SlotRanges {

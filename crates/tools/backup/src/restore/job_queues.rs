@@ -9,6 +9,7 @@
 //! 3. The data of the jobs is restored, and the lists and sorted sets with their ids are loaded under other names (`passes.rs`).
 //! 4. Each loaded key joins the one that clients may have created meanwhile. That consumes it, so no retry queues a job twice.
 //! 5. Restoring the marker wakes the workers.
+//! 6. A merge records the queue, so that the next one skips it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -29,6 +30,7 @@ const PARENTS: &[u8] = b":waiting-children";
 const MARKER: &[u8] = b":marker";
 /// These collections hold no jobs, and even an idle worker changes them.
 const WITHOUT_JOBS: [&[u8]; 2] = [META, b":stalled"];
+const ACTIVE: &[u8] = b":active";
 const METRICS: &[u8] = b":metrics:";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +56,8 @@ pub(crate) enum QueueState {
     Claimed,
     /// Only the last two steps are left.
     Loaded,
+    /// A merge of this point has put the queue back before.
+    PutBack,
     LeftOut,
 }
 
@@ -177,6 +181,12 @@ impl JobQueues {
         let mut ids: Vec<_> = queues.flat_map(|queue| &queue.ids).cloned().collect();
         ids.sort_by_key(|listed| !listed.key.name().ends_with(PARENTS));
         ids
+    }
+
+    /// How many jobs workers held in the queues that are restored.
+    pub fn held(&self) -> u64 {
+        let ids = [QueueState::Claimed, QueueState::Loaded].into_iter().flat_map(|state| self.ids(state));
+        ids.filter(|ids| ids.key.name().ends_with(ACTIVE)).map(|ids| ids.outline.totals.entries).sum()
     }
 
     pub fn markers(&self, state: QueueState) -> Vec<ListedStream> {

@@ -4,17 +4,15 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use rivermark_commands::command::{CollectionMerge, Join, Load, Merge, MergeMode, MergeRefusal, MergeResult};
-use rivermark_commands::value::{End, ValueType};
-use rivermark_raft::mutants::{self, Mutant};
-use rivermark_stream::backup::{drop_blocks_after, drop_items};
+use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult};
+use rivermark_stream::backup::{drop_blocks, drop_items};
 use rivermark_types::{EntryId, SLOT_COUNT, Slot, StreamKey};
 
 use crate::chain::Chain;
 use crate::loads::{LOAD_BYTES_TARGET, Target, split_into_calls};
 use crate::progress::Progress;
 use crate::remote::RemoteCluster;
-use crate::restore::live_lists::{LiveItems, worker_ends};
+use crate::restore::live_lists::LiveItems;
 
 /// A stream is loaded again if its temporary key was deleted, or the response to its merge was lost. A list may take one more
 /// attempt, in which it is compared with the live one.
@@ -83,46 +81,20 @@ pub(crate) async fn merge(
     mode: MergeMode,
     progress: &Progress,
 ) -> anyhow::Result<Vec<MergeResult>> {
-    merge_each(remote, chain, targets, vec![mode; targets.len()], progress).await
+    merge_each(remote, chain, targets, vec![mode; targets.len()], vec![None; targets.len()], progress).await
 }
 
-/// As [`merge`], but the cluster records the collections, and joins them if `joins` is set.
-pub(super) async fn merge_with_records(
-    remote: &RemoteCluster,
-    chain: &Chain,
-    targets: &[Target<'_>],
-    mode: MergeMode,
-    joins: bool,
-    progress: &Progress,
-) -> anyhow::Result<Vec<MergeResult>> {
-    let lists =
-        targets.iter().filter(|target| joins && target.listed.outline.value_type == Some(ValueType::List));
-    let mut ends = worker_ends(remote, lists.map(|target| &target.key)).await?.into_iter();
-    let mode_of = |target: &Target<'_>| {
-        let end = match target.listed.outline.value_type {
-            None | Some(ValueType::String) => return mode,
-            Some(ValueType::List) => ends.next(),
-            Some(_) => None,
-        };
-        MergeMode::Collection(CollectionMerge {
-            point: if mutants::is_on(Mutant::JoinAgain) { rand::random() } else { chain.latest().id() },
-            point_time: chain.latest().summary.moment,
-            join: joins.then_some(Join { end: end.unwrap_or(End::Back), is_compared: false }),
-            is_dry_run: mode.is_dry_run(),
-        })
-    };
-    merge_each(remote, chain, targets, targets.iter().map(mode_of).collect(), progress).await
-}
-
-async fn merge_each(
+/// Merges each target in its own mode, unless its result is `known`.
+pub(super) async fn merge_each(
     remote: &RemoteCluster,
     chain: &Chain,
     targets: &[Target<'_>],
     mut modes: Vec<MergeMode>,
+    known: Vec<Option<MergeResult>>,
     progress: &Progress,
 ) -> anyhow::Result<Vec<MergeResult>> {
     const INCOMPLETE: MergeResult = MergeResult::Refused(MergeRefusal::Incomplete);
-    let mut results = vec![INCOMPLETE; targets.len()];
+    let mut results = Vec::from_iter(known.into_iter().map(|result| result.unwrap_or(INCOMPLETE)));
     for _ in 0..ATTEMPTS_MAX {
         let left = Vec::from_iter((0..targets.len()).filter(|index| results[*index] == INCOMPLETE));
         let bytes =
@@ -138,11 +110,8 @@ async fn merge_each(
                 let _ = tokio::time::timeout(CLEANUP_TIMEOUT, remote.prepare_merges(&merges)).await;
             }
             for (index, merged) in call.into_iter().zip(merged?) {
-                match (merged, &mut modes[index]) {
-                    (
-                        MergeResult::Refused(MergeRefusal::NotCompared),
-                        MergeMode::Collection(CollectionMerge { join: Some(join), .. }),
-                    ) => join.is_compared = true,
+                match (merged, modes[index].options_mut().and_then(|options| options.join.as_mut())) {
+                    (MergeResult::Refused(MergeRefusal::NotCompared), Some(join)) => join.is_compared = true,
                     (merged, _) => results[index] = merged,
                 }
             }
@@ -174,21 +143,23 @@ async fn merge_at_once(
     let mut live_items = Vec::new();
     for (merge, first_id) in merges.iter_mut().zip(first_ids) {
         merge.first_id = first_id;
-        live_items.push(match merge.mode {
-            MergeMode::Collection(CollectionMerge { join: Some(Join { is_compared: true, .. }), .. }) => {
-                Some(LiveItems::read(remote, &merge.to).await?)
-            }
-            _ => None,
-        });
+        let is_compared =
+            merge.mode.options().and_then(|options| options.join).is_some_and(|join| join.is_compared);
+        live_items.push(if is_compared { Some(LiveItems::read(remote, &merge.to).await?) } else { None });
     }
     let loads =
         targets.iter().zip(&mut *merges).zip(live_items).flat_map(|((target, merge), mut live_items)| {
+            // The first block is always loaded, because it shows where the saved entries begin.
+            let mut is_first = true;
+            let last = merge.first_id.unwrap_or(EntryId::MAX);
             target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)).map(move |load| {
                 let load = load?;
                 progress.advance(load.records.len() as u64);
                 let (records, count) = match &mut live_items {
                     Some(items) => drop_items(&load.records, |hash| items.take(hash))?,
-                    None => drop_blocks_after(&load.records, merge.first_id.unwrap_or(EntryId::MAX))?,
+                    None => {
+                        drop_blocks(&load.records, |first| !std::mem::take(&mut is_first) && first > last)?
+                    }
                 };
                 let position = merge.records;
                 merge.records += count;

@@ -1,31 +1,36 @@
 //! Describes what a merge has done to the keys that existed.
 
 use rivermark_commands::command::{
-    Cursors, Joined, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup,
+    Behind, Cursors, Joined, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup,
 };
 use rivermark_commands::value::ValueType;
+use rivermark_output::gaps::{Gap, Gaps};
 use rivermark_output::result::{self, json};
 use rivermark_output::{human, printable, say, say_err};
+use rivermark_types::GroupName;
 
 use crate::chain::Policies;
 use crate::loads::Target;
 use crate::report::{SomeNames, counted, stream_name};
-use crate::restore::left_out::LeftOut;
 use crate::restore::policies::all_options;
+use crate::restore::restored::has_expired;
 
 /// How many of the merged streams are described.
 const STREAMS_SHOWN_MAX: usize = 50;
+/// How many of the keys that were put back before are named.
+const REPEATED_NAMES_MAX: usize = 1000;
 
 pub(super) struct MergeReport {
+    /// Whether groups get the entries that the merge puts behind their cursors.
+    delivers: bool,
     streams: u64,
     sum: Merged,
     changed: usize,
     details: Vec<String>,
     differing: SomeNames,
-    /// One line for each key that is unchanged or incomplete.
-    failures: Vec<String>,
     joins: Joins,
-    pub left_out: LeftOut,
+    /// The keys that a merge of this point has put back before.
+    pub repeated: SomeNames,
 }
 
 #[derive(Default)]
@@ -33,58 +38,75 @@ struct Joins {
     keys: u64,
     members: u64,
     details: Vec<String>,
-    /// How many keys a merge of this point has put back before.
-    repeated: u64,
     /// The keys that may have got jobs which workers have taken since the point.
     overlapping: u64,
     has_added: bool,
 }
 
-impl Default for MergeReport {
-    fn default() -> Self {
-        let differing = SomeNames::up_to(STREAMS_SHOWN_MAX);
+impl MergeReport {
+    pub fn new(delivers: bool) -> Self {
         Self {
+            delivers,
             streams: 0,
             sum: Merged::default(),
             changed: 0,
             details: Vec::new(),
-            differing,
-            failures: Vec::new(),
+            differing: SomeNames::up_to(STREAMS_SHOWN_MAX),
             joins: Joins::default(),
-            left_out: LeftOut::default(),
+            repeated: SomeNames::up_to(REPEATED_NAMES_MAX),
         }
     }
-}
 
-impl MergeReport {
-    pub fn add(&mut self, target: &Target<'_>, result: &MergeResult, policies: &Policies) {
+    pub fn add(&mut self, target: &Target<'_>, result: &MergeResult, policies: &Policies, gaps: &mut Gaps) {
         let name = || stream_name(&target.key);
         match result {
-            MergeResult::Merged(got) => self.add_merged(target, got, policies),
-            MergeResult::Refused(refusal) => self.failures.push(format!("{}: {}", name(), explain(*refusal))),
+            MergeResult::Merged(got) => self.add_merged(target, got, &Behind::new(), policies, gaps),
+            MergeResult::Decided(got, groups) => self.add_merged(target, got, groups, policies, gaps),
+            MergeResult::Undecided(groups) => {
+                add_groups(gaps, target, groups, ", so the stream is not merged")
+            }
+            MergeResult::Refused(refusal) => {
+                gaps.add(Gap::Keys, || format!("{}: {}", name(), explain(*refusal)))
+            }
             MergeResult::Kept { is_equal: false } => self.differing.add(name),
             MergeResult::LeftOut { members } => {
                 self.differing.add(name);
-                self.left_out.add(&target.listed.key, *members);
+                gaps.add(Gap::Members, || {
+                    format!("{}: up to {}", name(), counted(*members, "member", "members"))
+                });
             }
             MergeResult::Joined(joined) => self.joins.add(target, *joined),
-            MergeResult::JoinedBefore => self.joins.repeated += 1,
+            MergeResult::JoinedBefore | MergeResult::MergedBefore { .. } if has_expired(target) => {}
+            MergeResult::JoinedBefore => self.repeated.add(name),
+            MergeResult::MergedBefore { left_out } => {
+                self.repeated.add(name);
+                add_later_entries(gaps, target, *left_out);
+            }
             MergeResult::Created
             | MergeResult::Kept { is_equal: true }
             | MergeResult::PartlyJoined { .. } => {}
         }
     }
 
-    fn add_merged(&mut self, target: &Target<'_>, got: &Merged, policies: &Policies) {
-        let name = stream_name(&target.key);
+    fn add_merged(
+        &mut self,
+        target: &Target<'_>,
+        got: &Merged,
+        behind: &Behind,
+        policies: &Policies,
+        gaps: &mut Gaps,
+    ) {
         self.streams += 1;
         self.sum.entries += got.entries;
         self.sum.delayed += got.delayed;
         self.sum.groups += got.groups;
-        if let left @ 1.. = target.listed.outline.totals.entries.saturating_sub(got.entries + got.present) {
-            let left = human::count(left);
-            self.failures
-                .push(format!("{left} of the entries of {name}, which belong after its first live one"));
+        add_later_entries(
+            gaps,
+            target,
+            target.listed.outline.totals.entries.saturating_sub(got.entries + got.present),
+        );
+        if !self.delivers {
+            add_groups(gaps, target, behind, "");
         }
         if !got.is_change() {
             return;
@@ -98,21 +120,26 @@ impl MergeReport {
             || policy.is_some()
             || !got.cursors.is_empty()
             || !got.restored.is_empty()
+            || !behind.is_empty()
         {
-            self.details.push(format!("  {name}: {}{}", contents(got), policy.unwrap_or_default()));
+            self.details.push(format!(
+                "  {}: {}{}",
+                stream_name(&target.key),
+                contents(got),
+                policy.unwrap_or_default()
+            ));
         }
-        describe_groups(got, &mut self.details);
+        describe_groups(got, if self.delivers { behind } else { &[] }, &mut self.details);
     }
 
-    /// # Errors
-    /// Some keys are unchanged or incomplete.
-    pub fn report(&self, mode: MergeMode) -> anyhow::Result<()> {
+    pub fn report(&self, mode: MergeMode, gaps: &Gaps) {
         result::record(json!({
             "merged": { "streams": self.streams, "entries": self.sum.entries, "groups": self.sum.groups },
             "joined": { "keys": self.joins.keys, "members": self.joins.members },
             "kept": self.differing.count,
-            "left_out": self.left_out.count,
-            "not_merged": self.failures,
+            "put_back_before": { "count": self.repeated.count, "names": self.repeated.names },
+            "left_out": gaps.count(Gap::Members),
+            "not_merged": gaps.lines(Gap::Keys),
         }));
         let streams = counted(self.streams, "stream that exists", "streams that exist");
         let verb = if mode == MergeMode::DryRun { "would merge" } else { "merged" };
@@ -121,24 +148,49 @@ impl MergeReport {
             say!("{line}");
         }
         self.joins.report(mode);
+        if self.repeated.count > 0 {
+            say!(
+                "skipped {} that a merge has already put back from this point. If a second mistake has removed any of them, add --again, \
+                 and select those with --match",
+                counted(self.repeated.count, "key", "keys")
+            );
+        }
+        print_names(&self.repeated);
         if self.differing.count > 0 {
             let values = counted(self.differing.count, "live value that differs", "live values that differ");
             say!(
                 "kept {values} from the backup. To get the backup's under other names, restore with --match and --into"
             );
         }
-        for name in &self.differing.names {
-            say!("  {name}");
-        }
-        for failure in &self.failures {
-            say_err!("not merged: {failure}");
-        }
-        anyhow::ensure!(
-            self.failures.is_empty(),
-            "{} unchanged or incomplete. To get the backup's entries under another name, restore with --match and --into",
-            counted(self.failures.len() as u64, "key is", "keys are")
-        );
-        Ok(())
+        print_names(&self.differing);
+    }
+}
+
+fn print_names(keys: &SomeNames) {
+    for name in keys.names.iter().chain(&keys.rest()) {
+        say!("  {name}");
+    }
+}
+
+fn add_later_entries(gaps: &mut Gaps, target: &Target<'_>, count: u64) {
+    if count > 0 {
+        let name = stream_name(&target.key);
+        gaps.add(Gap::Keys, || {
+            format!("{} of the entries of {name}, which belong after its first live one", human::count(count))
+        });
+    }
+}
+
+fn add_groups(gaps: &mut Gaps, target: &Target<'_>, groups: &Behind, consequence: &str) {
+    for (group, count) in groups {
+        gaps.add(Gap::Groups, || {
+            format!(
+                "{}: the cursor of group {} is beyond {} that it had not finished{consequence}",
+                stream_name(&target.key),
+                printable(group.as_bytes()),
+                counted(*count, "saved entry", "saved entries")
+            )
+        });
     }
 }
 
@@ -175,12 +227,6 @@ impl Joins {
         for line in &self.details {
             say!("{line}");
         }
-        if self.repeated > 0 {
-            say!(
-                "skipped {} that a merge has already put back from this point",
-                counted(self.repeated, "key", "keys")
-            );
-        }
         if self.overlapping > 0 {
             say_err!(
                 "warning: old and new contents may overlap in {}, which may have had these members after the point too. A job that \
@@ -193,7 +239,15 @@ impl Joins {
     }
 }
 
-fn describe_groups(got: &Merged, lines: &mut Vec<String>) {
+/// `rewound` has the groups that get the entries behind their cursors.
+fn describe_groups(got: &Merged, rewound: &[(GroupName, u64)], lines: &mut Vec<String>) {
+    for (group, count) in rewound {
+        lines.push(format!(
+            "    group {} gets {} that it had not finished, and then goes on where it was",
+            printable(group.as_bytes()),
+            counted(*count, "saved entry", "saved entries")
+        ));
+    }
     for RestoredGroup { group, has_policy, policy_differs, cursor } in &got.restored {
         let group = printable(group.as_bytes());
         if *has_policy {
@@ -210,7 +264,9 @@ fn describe_groups(got: &Merged, lines: &mut Vec<String>) {
             ));
         }
     }
-    for Cursors { group, live, saved, first_pending } in &got.cursors {
+    let staying =
+        got.cursors.iter().filter(|cursors| rewound.iter().all(|(group, _)| *group != cursors.group));
+    for Cursors { group, live, saved, first_pending } in staying {
         let group = printable(group.as_bytes());
         let next = first_pending.or(saved.successor()).unwrap_or(*saved);
         lines.push(format!(

@@ -2,7 +2,7 @@
 //! restore.
 
 use rivermark_commands::command::{MergeMode, MergeRefusal, MergeResult};
-use rivermark_output::say_err;
+use rivermark_output::gaps::Gap;
 
 use crate::listing::ListedStream;
 use crate::loads::Target;
@@ -30,7 +30,7 @@ impl RestoreKind {
     }
 }
 
-/// The library that a key belongs to.
+/// The library that a value belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Owner {
     BullMq,
@@ -59,7 +59,7 @@ pub(crate) async fn restore_in_passes(
                 .into_iter()
                 .partition(|it| steps.queues.is_shared(it) && (it.is_value() || is_exclusive));
             let (of_queues, others): (Vec<_>, Vec<_>) =
-                others.into_iter().partition(|it| steps.queues.contains(it));
+                others.into_iter().partition(|it| it.is_value() && steps.queues.contains(it));
             restore_others(&of_queues, Owner::BullMq, &mut steps.restored).await?;
             restore_others(&others, Owner::Unknown, &mut steps.restored).await?;
             steps.merge_shared(&shared).await?;
@@ -107,7 +107,7 @@ impl Steps<'_> {
         Ok(())
     }
 
-    /// Merges keys that clients may have written too. A conflict does not fail the restore: these keys hold no jobs, and a second
+    /// Merges keys that clients may have written too. A conflict does not stop the restore: these keys hold no jobs, and a second
     /// run would find that the queue has changed.
     async fn merge_shared(&mut self, keys: &[ListedStream]) -> anyhow::Result<()> {
         let results = self.merge(keys, self.kind.merge_mode()).await?;
@@ -119,13 +119,12 @@ impl Steps<'_> {
                 {
                     self.restored.add(target, self.source.policies);
                 }
-                _ => {
-                    self.progress.clear();
-                    say_err!(
-                        "not completely restored: {}, because a client has written conflicting data to it. It holds no jobs",
+                _ => self.restored.gaps.add(Gap::Keys, || {
+                    format!(
+                        "{}: a client has written conflicting data to it. It holds no jobs",
                         stream_name(&target.key)
-                    );
-                }
+                    )
+                }),
             }
         }
         Ok(())
@@ -168,6 +167,9 @@ impl Steps<'_> {
             }
         }
         self.merge_shared(&self.queues.markers(QueueState::Loaded)).await?;
+        if let Some(mode) = self.source.recording.and_then(|recording| recording.mode_for_queue(false)) {
+            self.merge(&self.queues.counters(QueueState::Loaded), mode).await?;
+        }
         // A run that finds only the claim would load the ids again, so the loaded counter goes last.
         for (kind, keys) in
             [(OwnKey::Claim, &counters), (OwnKey::Loaded, &all_ids), (OwnKey::Loaded, &counters)]

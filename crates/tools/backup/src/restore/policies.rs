@@ -1,7 +1,8 @@
 //! Tells what the policies of restored streams will do, or no longer do.
 
 use rivermark_commands::policy::StreamPolicy;
-use rivermark_output::{printable, say, say_err};
+use rivermark_output::shell::redis_word;
+use rivermark_output::{say, say_err};
 
 use crate::chain::Policies;
 use crate::loads::Target;
@@ -26,7 +27,7 @@ pub(super) fn all_options(target: &Target<'_>, policies: &Policies) -> Option<St
     let policy = &policies.get(&target.listed.key)?.options;
     let options = [
         retention(target, policies),
-        policy.delay_field.as_ref().map(|field| format!("DELAY-FIELD {}", printable(field))),
+        policy.delay_field.as_ref().map(|field| format!("DELAY-FIELD {}", redis_word(field))),
         policy.gap_error.then(|| "GAP-ERROR 1".to_owned()),
         policy.full_error.then(|| "FULL-ERROR 1".to_owned()),
     ];

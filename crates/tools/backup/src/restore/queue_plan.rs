@@ -1,17 +1,25 @@
 //! Decides before a restore which BullMQ queues it can restore whole, and says afterwards what to do about the others.
 
-use anyhow::ensure;
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
 use rivermark_commands::command::{MergeMode, MergeResult};
+use rivermark_output::gaps::{Gap, Gaps};
+use rivermark_output::shell::pattern_of;
 use rivermark_output::{printable, say_err};
+use rivermark_stream::inspect::libraries::Library;
 use rivermark_types::StreamKey;
 
 use crate::listing::ListedStream;
 use crate::loads::Target;
 use crate::progress::Progress;
 use crate::remote::RemoteCluster;
-use crate::report::{counted, stream_name};
+use crate::report::stream_name;
+use crate::restore::advice::{selecting, with_value};
 use crate::restore::existing::which_exist;
 use crate::restore::job_queues::{JobQueues, QueueNames, QueueState};
+use crate::restore::libraries::refusal;
 use crate::restore::merge::{key_in_slot, merge};
 use crate::restore::selection::Selection;
 use crate::restore::source::Source;
@@ -29,13 +37,10 @@ pub(crate) async fn plan_queues(
     let mut queues = JobQueues::find(|| source.catalog.streams(), names, |key| selection.contains(key))?;
     if let Some(queue) = queues.by_name.keys().find(|queue| !selection.has_whole_queue(queue)) {
         // Under a prefix, no worker or producer uses the parts.
-        ensure!(
-            selection.renames(),
-            "nothing was restored, because --match selects only a part of the BullMQ queue {}, which would lose jobs. Select all of it \
-             with {}. To look at single keys, add --into PREFIX",
-            stream_name(queue),
-            options_for(queue)
-        );
+        if !selection.renames() {
+            let patterns = BTreeSet::from([pattern_for(queue)]);
+            return Err(refusal(source, Library::BullMq, queue, &patterns));
+        }
         queues.by_name.retain(|queue, _| selection.has_whole_queue(queue));
     }
     let counters = queues.counters(QueueState::Missing);
@@ -49,6 +54,16 @@ pub(crate) async fn plan_queues(
             (false, false, true) => QueueState::Equal,
             (false, _, false) => QueueState::Missing,
         };
+    }
+    if let Some(mode) = source.recording.and_then(|recording| recording.mode_for_queue(true)) {
+        let counters = [QueueState::Missing, QueueState::Equal].map(|state| queues.counters(state)).concat();
+        let progress = Progress::new("comparing", 0);
+        let results = merge(remote, source.chain, &source.targets(&counters), mode, &progress).await?;
+        for (counter, result) in counters.iter().zip(results) {
+            if matches!(result, MergeResult::MergedBefore { .. }) {
+                queues.set_state(counter, QueueState::PutBack);
+            }
+        }
     }
     // The counters usually settle it, which saves loading the jobs.
     let counters = queues.counters(QueueState::Equal);
@@ -103,65 +118,34 @@ pub(super) fn own_keys<'a>(source: &Source<'_>, kind: OwnKey, keys: &'a [ListedS
     targets
 }
 
-/// Reports what the restore does with the job queues.
-///
-/// # Errors
-/// A queue was left out, unless `--skip-existing` allows that.
-pub(super) fn report_queues(queues: &JobQueues, selection: &Selection) -> anyhow::Result<()> {
+/// Adds the queues that are left out to the gaps.
+pub(super) fn report_queues(queues: &JobQueues, selection: &Selection, gaps: &mut Gaps) {
     let prefix = selection.prefix.as_deref().unwrap_or_default();
-    let mut left_out = 0;
     for (queue, _) in queues.by_name.iter().filter(|(_, queue)| queue.state == QueueState::LeftOut) {
         let live = [prefix, queue.name()].concat();
         let bull_prefix = &live[..live.iter().rposition(|byte| *byte == b':').unwrap_or(0)];
-        say_err!(
-            "the BullMQ queue {} is left out, because the cluster has it with other jobs or states. If the backup has jobs that it lacks, \
-             restore them with {} --into 'old:{}', and run a worker whose option prefix is old:{}. Instead of old:, any prefix that is not in use will do",
-            stream_name(&StreamKey::new(queue.database(), live.clone().into())),
-            options_for(queue),
-            printable(prefix),
-            printable(bull_prefix)
-        );
-        left_out += 1;
+        gaps.add(Gap::Queues, || {
+            format!(
+                "the BullMQ queue {} is left out, because the cluster has it with other jobs or states. If the backup has jobs that it \
+                 lacks, restore them with {} {} and run a worker whose option prefix is old:{}. Instead of old:, any prefix that is not \
+                 in use will do",
+                stream_name(&StreamKey::new(queue.database(), live.clone().into())),
+                selecting(&[queue.database()].into(), &[pattern_for(queue)].into()),
+                with_value("--into", OsStr::from_bytes(&[b"old:", prefix].concat())),
+                printable(bull_prefix)
+            )
+        });
     }
-    if queues.has_flows && (left_out > 0 || (selection.renames() && !queues.by_name.is_empty())) {
+    if queues.has_flows
+        && (gaps.count(Gap::Queues) > 0 || (selection.renames() && !queues.by_name.is_empty()))
+    {
         say_err!(
             "the backup has flows, which finish only if all their queues are restored under their own names: use a temporary cluster for them"
         );
     }
-    ensure!(
-        left_out == 0 || selection.skip_existing,
-        "{} left out",
-        counted(left_out, "queue is", "queues are")
-    );
-    Ok(())
 }
 
-/// The options that select exactly this queue.
-fn options_for(queue: &StreamKey) -> String {
-    let mut pattern = String::new();
-    for character in printable(queue.name()).chars() {
-        match character {
-            '*' | '?' | '[' => pattern.extend(['[', character, ']']),
-            '\'' => pattern.push('?'),
-            _ => pattern.push(character),
-        }
-    }
-    format!("--db {} --match '{pattern}:*'", queue.database().get())
-}
-
-#[cfg(test)]
-mod tests {
-    use rivermark_types::DatabaseIndex;
-    use rivermark_types::glob::glob_matches;
-
-    use super::*;
-
-    #[test]
-    fn the_advice_selects_a_queue_whose_name_looks_like_a_pattern() {
-        let queue = StreamKey::new(DatabaseIndex::new(2).unwrap(), "bull:mail[eu]*".into());
-        let options = options_for(&queue);
-        let pattern = options.strip_prefix("--db 2 --match '").and_then(|it| it.strip_suffix('\'')).unwrap();
-        assert!(glob_matches(pattern.as_bytes(), b"bull:mail[eu]*:7"), "{pattern}");
-        assert!(!glob_matches(pattern.as_bytes(), b"bull:maile:7"), "{pattern}");
-    }
+/// The pattern that selects exactly this queue.
+pub(super) fn pattern_for(queue: &StreamKey) -> String {
+    pattern_of(queue.name()) + ":*"
 }

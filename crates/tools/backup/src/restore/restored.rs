@@ -1,5 +1,6 @@
-//! Counts the keys that a restore has created, for its report.
+//! Counts the keys that a restore has created, and collects what it has left out, for its report.
 
+use rivermark_output::gaps::Gaps;
 use rivermark_output::result::{self, json};
 use rivermark_output::say;
 
@@ -14,12 +15,16 @@ pub(crate) struct Restored {
     pub alive: Totals,
     expired: Totals,
     pub(super) policies: PolicyReport,
+    pub gaps: Gaps,
+}
+
+pub(super) fn has_expired(target: &Target<'_>) -> bool {
+    target.listed.outline.deadline.is_some_and(|deadline| deadline <= clock::now())
 }
 
 impl Restored {
     pub fn add(&mut self, target: &Target<'_>, policies: &Policies) {
-        let has_expired = target.listed.outline.deadline.is_some_and(|deadline| deadline <= clock::now());
-        let totals = if has_expired { &mut self.expired } else { &mut self.alive };
+        let totals = if has_expired(target) { &mut self.expired } else { &mut self.alive };
         totals.add_with_policy(target.listed, policies.get(&target.listed.key));
         self.policies.add(target, policies);
     }

@@ -1,10 +1,12 @@
 //! The options that choose the keys of a restore.
 
+use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::bail;
 use bytes::Bytes;
+use rivermark_output::shell::quote;
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
 
@@ -56,8 +58,12 @@ impl Selection {
 
     /// Whether the patterns match every key that a queue of this name can have.
     pub fn has_whole_queue(&self, queue: &StreamKey) -> bool {
-        let beginning = [&queue.name()[..], b":"].concat();
-        let matches_all = |pattern: &Bytes| pattern.ends_with(b"*") && glob_matches(pattern, &beginning);
+        self.has_all_from(&[&queue.name()[..], b":"].concat())
+    }
+
+    /// Whether the patterns match every name that begins with these bytes.
+    pub fn has_all_from(&self, beginning: &[u8]) -> bool {
+        let matches_all = |pattern: &Bytes| pattern.ends_with(b"*") && glob_matches(pattern, beginning);
         self.patterns.is_empty() || self.patterns.iter().any(matches_all)
     }
 
@@ -108,8 +114,8 @@ impl Selection {
         }
         if let Some(pattern) = unmatched.first() {
             bail!(
-                "no key in the backup matches '{}': `rivermark backup --verify` lists its streams",
-                rivermark_output::printable(pattern)
+                "no key in the backup matches {}: `rivermark backup --verify` lists its streams",
+                quote(OsStr::from_bytes(pattern))
             );
         }
         Ok(bytes)

@@ -7,6 +7,7 @@ use crate::chain::{Chain, Policies};
 use crate::listing::ListedStream;
 use crate::loads::{Target, split_into_calls};
 use crate::restore::policies;
+use crate::restore::recording::Recording;
 use crate::restore::selection::Selection;
 
 /// The checked backup, and what is to be restored of it.
@@ -19,6 +20,8 @@ pub(crate) struct Source<'a> {
     pub bytes: u64,
     /// The beginning of an error that leaves the restore unfinished.
     pub unfinished: &'static str,
+    /// `None` unless the restore is a merge.
+    pub recording: Option<Recording>,
 }
 
 impl Source<'_> {

@@ -1,6 +1,7 @@
 //! Finds the queues that libraries have declared.
 
 use bytes::Bytes;
+use rivermark_commands::value::ValueType;
 use rivermark_stream::Machine;
 use rivermark_stream::inspect::libraries::{
     BULL_PREFIX, BULL_PROOFS, BULLMQ_KEYS, CELERY_SEPARATOR, Declaration, Library, RESQUE_PREFIX, is_internal,
@@ -13,9 +14,9 @@ const REGISTERED_NAMES_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LibraryQueue {
-    pub(super) library: Library,
-    pub(super) db: DatabaseIndex,
-    pub(super) prefix: Bytes,
+    pub library: Library,
+    pub db: DatabaseIndex,
+    pub prefix: Bytes,
     pub(super) name: Bytes,
     /// Celery's.
     separator: &'static [u8],
@@ -23,7 +24,7 @@ pub struct LibraryQueue {
 
 impl LibraryQueue {
     /// The keys that one of [`Library::keys`] stands for.
-    pub(super) fn keys(&self, template: &str) -> Vec<StreamKey> {
+    pub fn keys(&self, template: &str) -> Vec<StreamKey> {
         match template.strip_suffix('#') {
             Some(start) => {
                 let base = self.expand(start);
@@ -33,7 +34,7 @@ impl LibraryQueue {
         }
     }
 
-    pub(super) fn main_key(&self) -> StreamKey {
+    pub fn main_key(&self) -> StreamKey {
         self.key(&[&self.expand(self.library.keys()[0].0)])
     }
 
@@ -46,6 +47,46 @@ impl LibraryQueue {
 
     pub(super) fn key(&self, parts: &[&[u8]]) -> StreamKey {
         StreamKey::new(self.db, parts.concat().into())
+    }
+
+    /// The queues that a set with these members declares.
+    pub fn listed_in(set: &StreamKey, members: impl IntoIterator<Item = Bytes>) -> Vec<Self> {
+        let Some((declaration, prefix)) = Declaration::of(ValueType::Set, set.name()) else {
+            return Vec::new();
+        };
+        let queue_of = |member: Bytes| match declaration {
+            Declaration::Bindings => Self::of_binding(set.database(), prefix, &member),
+            _ => Some(Self::of_registry(set.database(), prefix, &member)),
+        };
+        members.into_iter().filter_map(queue_of).collect()
+    }
+
+    /// The queue that the name of a key reveals, whatever its type. BullMQ's queues are taken for Bull's.
+    pub fn named_by(key: &StreamKey) -> Option<Self> {
+        let (db, name) = (key.database(), &key.name()[..]);
+        if let Some(prefix) = name.strip_suffix(b"unacked_index") {
+            return Some(Self::new(Library::Celery, db, prefix, b"celery"));
+        }
+        if let Some((b'1'..=b'9', start)) = name.split_last()
+            && let Some(queue) = start.strip_suffix(CELERY_SEPARATOR).filter(|queue| !is_internal(queue))
+        {
+            return Some(Self::new(Library::Celery, db, b"", queue));
+        }
+        if let Some(queue) = name.strip_prefix(b"rq:queue:") {
+            return Some(Self::new(
+                Library::Rq,
+                db,
+                b"rq:",
+                queue.strip_suffix(b":intermediate").unwrap_or(queue),
+            ));
+        }
+        match [ValueType::List, ValueType::SortedSet]
+            .into_iter()
+            .find_map(|kind| Declaration::of(kind, name))?
+        {
+            (Declaration::Laravel, queue) => Some(Self::new(Library::Laravel, db, b"", queue)),
+            (_, queue) => queue.starts_with(BULL_PREFIX).then(|| Self::new(Library::Bull, db, b"", queue)),
+        }
     }
 
     fn new(library: Library, db: DatabaseIndex, prefix: &[u8], name: &[u8]) -> Self {
@@ -79,14 +120,9 @@ pub fn registered_queues(machine: &Machine, now: UnixMillis) -> (Vec<LibraryQueu
     let mut queues = Vec::new();
     let mut has_more = false;
     for declaration in [Declaration::Bindings, Declaration::Registry] {
-        let mut members = machine.declaring_keys(declaration).flat_map(|(key, kind)| {
-            let prefix =
-                Declaration::of(kind, key.name()).map(|(_, prefix)| prefix.to_vec()).unwrap_or_default();
-            let names = names_in(machine, &key, now);
-            names.into_iter().map(move |name| match declaration {
-                Declaration::Bindings => LibraryQueue::of_binding(key.database(), &prefix, &name),
-                _ => Some(LibraryQueue::of_registry(key.database(), &prefix, &name)),
-            })
+        let mut members = machine.declaring_keys(declaration).flat_map(|(key, _)| {
+            let names = names_in(machine, &key, now).into_iter();
+            names.map(move |name| LibraryQueue::listed_in(&key, [name]).pop())
         });
         queues.extend(members.by_ref().take(FOLLOWED_KEYS_MAX).flatten());
         // Libraries never remove a name, so most of a long registry is unused.

@@ -11,13 +11,8 @@ use crate::keyspace::object::ObjectRef;
 use crate::snapshot::value_records::record_count_of;
 use crate::value::Value;
 
-/// `saved` is the value of the temporary key.
-pub(super) fn merge(
-    change: &mut Change<'_>,
-    merge: &Merge,
-    options: CollectionMerge,
-    saved: Option<Value>,
-) -> MergeResult {
+pub(super) fn merge(change: &mut Change<'_>, merge: &Merge, options: CollectionMerge) -> MergeResult {
+    let saved = change.keyspace.value(&merge.from).cloned();
     let is_put_back = change.keyspace.merged.get(&merge.to, options.point) == Some(PutBack::Whole);
     let saved = saved
         .filter(|saved| saved.value_type() != ValueType::String && record_count_of(saved) == merge.records);

@@ -11,7 +11,7 @@ use crate::stream::group::Group;
 use crate::stream::progress::Progress;
 
 /// Bounds the outcome, which sessions keep.
-const REPORTED_MAX: usize = 1000;
+pub(super) const REPORTED_MAX: usize = 1000;
 
 /// The saved stream, whose entries the live one has taken.
 pub(super) struct Source<'a> {

@@ -34,7 +34,7 @@ pub(crate) fn delayed_id(
             }
             ms
         }
-        NewEntryId::Auto | NewEntryId::Idempotent(_) => of_field()?.unwrap_or(0),
+        NewEntryId::Auto | NewEntryId::Idempotent(_) | NewEntryId::Loaded(_) => of_field()?.unwrap_or(0),
     };
     if due_ms <= now.get() {
         return Ok(None);

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rivermark_commands::command::{NewEntryId, Step};
+use rivermark_commands::command::Step;
 use rivermark_commands::{BlobResult, Command, Outcome};
 use rivermark_types::{StreamKey, versions};
 
@@ -51,7 +51,7 @@ fn copy_for(keyspace: &Keyspace, commands: &[(usize, &Command)]) -> Keyspace {
     let mut named = BTreeMap::<_, Vec<_>>::new();
     for (_, command) in commands {
         if let Command::XAdd(add) = command
-            && let NewEntryId::Idempotent(pair) = &add.id
+            && let Some(pair) = add.id.idempotent_id()
         {
             named.entry(&add.key).or_default().push(pair);
         }

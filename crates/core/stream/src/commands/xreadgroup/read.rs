@@ -133,7 +133,12 @@ impl<'a> Read<'a> {
             let now = self.now;
             self.redeliver(|record| record.is_idle_for(min_idle_ms, now), blobs)?;
         }
-        self.deliver_new(blobs)
+        self.deliver_new(blobs)?;
+        while self.stream.take_jump(&self.command.group, blobs)? {
+            self.stream.schedule_sweep(self.now);
+            self.deliver_new(blobs)?;
+        }
+        Ok(())
     }
 
     /// Delivers pending entries of the whole group in the order of claiming, for as long as they are `available`. Without a
@@ -205,9 +210,14 @@ impl<'a> Read<'a> {
         let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
         let explicit = self.command.acknowledgement == Acknowledgement::Explicit;
         let claims = self.command.claim_min_idle_ms.is_some();
-        let Some(start) = group.last_id.successor().filter(|_| self.count > 0) else { return Ok(()) };
-        // After the cursor was moved back, a policy brings pending entries back by their own leases.
-        let skips_pending = self.has_policy && group.pending.edges().is_some_and(|(_, last)| last >= start);
+        let jump = group.jumps.first().map(|jump| jump.from);
+        let end = jump.unwrap_or(EntryId::MAX);
+        let Some(start) = group.last_id.successor().filter(|start| self.count > 0 && *start <= end) else {
+            return Ok(());
+        };
+        // After the cursor was moved back, a policy brings pending entries back by their own leases. A merge delivers none again.
+        let skips_pending = (self.has_policy || jump.is_some())
+            && group.pending.edges().is_some_and(|(_, last)| last >= start);
         let wanted = self.entries.len().saturating_add(self.count);
         let before = self.entries.len();
         let mut skipped = 0;
@@ -217,8 +227,9 @@ impl<'a> Read<'a> {
         let cursor = group.last_id;
         let pending_before = group.pending.len();
         let mut passed_bytes = 0;
-        self.fields = group.field_counts();
-        let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
+        let passed_before = self.passed;
+        self.fields = self.fields.or(group.field_counts());
+        let visited = entries.visit(Span { to: end, ..Span::starting_at(start, count) }, blobs, |entry| {
             if skips_pending && skip_started(&mut group, entry.id, &progress) {
                 skipped += 1;
                 return true;
@@ -252,15 +263,18 @@ impl<'a> Read<'a> {
             self.entries.len() < wanted
         });
         let delivered = (self.entries.len() - before) as u64;
+        self.count -= delivered as usize;
+        let queued = self.passed.queued - passed_before.queued;
+        let filtered = self.passed.filtered - passed_before.filtered;
         // An entry that was still pending has been offered twice, and the move of the cursor has discarded one offer.
         let added = (group.pending.len() - pending_before) as u64;
-        let replaced = if explicit { delivered + self.passed.queued - added } else { 0 };
+        let replaced = if explicit { delivered + queued - added } else { 0 };
         if skips_pending {
             group.follow_cursor(cursor);
         }
-        let reached = delivered + skipped + self.passed.total();
+        let reached = delivered + skipped + queued + filtered;
         group.pass(reached);
-        group.book(End::Filtered, self.passed.filtered);
+        group.book(End::Filtered, filtered);
         group.book(End::Discarded, replaced);
         group.book(End::Acknowledged, if explicit { 0 } else { delivered });
         visited?;

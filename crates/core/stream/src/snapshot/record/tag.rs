@@ -82,3 +82,6 @@ pub const DATABASE_BOUNDS: u8 = 73;
 // The tags from here on need `versions::FIELD_DEADLINES`.
 pub const EXPIRING_FIELD: u8 = 74;
 pub const FIELD_EXPIRY_SUSPENDED: u8 = 75;
+// The tags from here on need `versions::LOADS` or `versions::RECORDED_MERGES`.
+pub const IDEMPOTENCE_WITH_LOADS: u8 = 76;
+pub const GROUP_WITH_JUMPS: u8 = 77;

@@ -319,6 +319,7 @@ impl Naive {
             }
             NewEntryId::AutoSequence(ms) => Some(EntryId::new(ms, 0)),
             NewEntryId::Exact(id) => Some(id),
+            NewEntryId::Loaded(_) => unreachable!("the model has no loads"),
         };
         let Some(id) = id.filter(|id| *id > last) else { return rejected(Rejection::IdTooSmall) };
         let item = Item { id, fields: command.fields.clone(), deleted: false };

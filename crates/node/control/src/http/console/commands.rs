@@ -1,6 +1,6 @@
 //! Runs the commands of the console and the command line, once their permissions are checked.
 
-use rivermark_commands::command::{Step, Transaction};
+use rivermark_commands::command::{LoadBatch, NewEntryId, Step, Transaction};
 use rivermark_commands::{Command, Entries, Outcome};
 use rivermark_inspect::{CommandReply, Entry, Failure, Id};
 use rivermark_protocol::commands::CommandSpec;
@@ -10,6 +10,7 @@ use rivermark_server::clients::access::Principal;
 use rivermark_server::cluster::standby;
 use rivermark_server::execute::{acl, blocking, exclusive, limits, queue};
 use rivermark_server::node::Node;
+use rivermark_types::versions;
 
 pub(super) async fn run(
     node: &Node,
@@ -58,8 +59,24 @@ fn numbers(fields: Vec<(Frame, Frame)>) -> CommandReply {
     CommandReply::Numbers(fields.into_iter().filter_map(named_number).collect())
 }
 
-pub(super) async fn run_all(node: &Node, all: Vec<Parsed>) -> Result<Vec<CommandReply>, Failure> {
+pub(super) async fn run_all(
+    node: &Node,
+    all: Vec<Parsed>,
+    load: Option<LoadBatch>,
+) -> Result<Vec<CommandReply>, Failure> {
+    if load.is_some() && node.shards.version() < versions::LOADS {
+        return Err(format!(
+            "a load needs cluster version {}: run `rivermark cluster finish-upgrade`",
+            versions::LOADS
+        )
+        .into());
+    }
     let step = |parsed| match parsed {
+        Parsed::Command(Command::XAdd(mut add)) if let Some(batch) = load => {
+            let pair = add.id.idempotent_id().ok_or_else(|| "each XADD of a load needs IDMP".to_owned())?;
+            add.id = NewEntryId::Loaded(Box::new((pair.clone(), batch)));
+            Ok(Step::Command(Command::XAdd(add)))
+        }
         Parsed::Command(command) => Ok(Step::Command(command)),
         _ => Err("only commands on a stream can run together".to_owned()),
     };

@@ -14,7 +14,7 @@ use rivermark_console::backend::{Library, Operation, User};
 use rivermark_inspect::clients::ClientRef;
 use rivermark_inspect::question::AnyQuestion;
 use rivermark_inspect::status::Name;
-use rivermark_inspect::{CommandReply, Failure, Text};
+use rivermark_inspect::{CommandReply, Failure, LoadBatch, Text};
 use rivermark_protocol::commands::parsed::{ClientCommand, ClientsCommand, ConnectionCommand};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
 use rivermark_protocol::{Parsed, Request};
@@ -177,6 +177,7 @@ impl User for ConsoleUser {
         &'a self,
         db: u8,
         all: &'a [Vec<Text>],
+        load: Option<LoadBatch>,
     ) -> BoxFuture<'a, Result<Vec<CommandReply>, Failure>> {
         Box::pin(async move {
             // A file is loaded in batches of XADDs for one stream, and each batch is one event.
@@ -192,7 +193,7 @@ impl User for ConsoleUser {
                 let parsed =
                     all.iter().map(|words| Ok(self.parse(db, words)?.1)).collect::<Result<_, Failure>>()?;
                 self.query.account.meter().admit_write(all.iter().map(|words| bytes_of(words)).sum()).await;
-                commands::run_all(&self.node.data_path, parsed).await
+                commands::run_all(&self.node.data_path, parsed, load).await
             };
             let result = running.await;
             for (index, event) in events {
