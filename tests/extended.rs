@@ -4,6 +4,7 @@ mod backup;
 mod cluster;
 mod compat;
 mod compose;
+mod gaps;
 mod import;
 mod other_users;
 mod redis_rs;

@@ -19,13 +19,14 @@ const TESTS_AT_ONCE: &str = "2";
 /// The same for tests that hardly compute, because they wait for the rounds of an import.
 const WAITING_TESTS_AT_ONCE: &str = "4";
 /// The modules of `tests/extended.rs` that are steps. A test belongs to the first that contains it.
-const MODULES: [&str; 11] = [
+const MODULES: [&str; 12] = [
     "cluster::upgrade",
     "cluster",
     "backup",
     "compat",
     "compose::start",
     "compose",
+    "gaps",
     "import",
     "other_users",
     "redis_rs",
@@ -147,6 +148,7 @@ fn clusters() -> Vec<Definition> {
             .needs(&[OPENSSL])
             .provided(releases::require),
         module("backup", "backup", TESTS_AT_ONCE).needs(&[SEAWEEDFS]).provided(releases::require),
+        module("gaps", "gaps", TESTS_AT_ONCE).needs(&SERVERS),
         module("other users", "other_users", "1").provided(require_root),
         module("sizing", "sizing", "2").needs(&[E2FSPROGS]).provided(require_root),
         module("differential", "compat", "1").needs(&SERVERS).with(in_memory),
