@@ -24,6 +24,8 @@ chord([work.si(1), work.si(2)])(work.si(3)).get(timeout=60)
 """
 
 pytestmark = pytest.mark.usefixtures("redis_cli")
+# Celery warns if it runs as root, and if the router closes its subscription after the failover.
+IN_CELERY_WARNINGS = "_warn_or_raise_security_error|network:ConnectionError|on_connection_error_after_connected"
 
 
 class Reader:
@@ -111,7 +113,7 @@ def test_every_job_runs_once_although_the_leader_is_killed(reader: Reader) -> No
     for terminal in terminals.values():
         follow(terminal, count, {}, ())
         log = (terminal.directory / "worker.log").read_text()
-        assert not re.search("error|traceback", log.replace("_warn_or_raise_security_error", ""), re.IGNORECASE), log
+        assert not re.search("error|traceback", re.sub(IN_CELERY_WARNINGS, "", log), re.IGNORECASE), log
 
 
 def test_the_import_copies_the_waiting_jobs(reader: Reader) -> None:
