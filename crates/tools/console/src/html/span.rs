@@ -4,6 +4,7 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use rivermark_inspect::{BacklogState, Text};
 use rivermark_output::human;
+pub use rivermark_output::human::counted;
 
 use super::chart::Sparkline;
 
@@ -135,11 +136,6 @@ impl Span {
 pub fn name(name: &Text) -> String {
     let shown = name.to_string();
     if shown.trim().is_empty() { format!("\"{shown}\"") } else { shown }
-}
-
-/// `1 entry`, `2 entries`.
-pub fn counted(count: u64, one: &str, many: &str) -> String {
-    format!("{} {}", human::count(count), if count == 1 { one } else { many })
 }
 
 /// `node 1`, `nodes 1, 2 and 3`.
