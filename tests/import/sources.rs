@@ -105,7 +105,11 @@ fn users_need_only_the_documented_permissions() {
         old.run(definition("ACL SETUSER reader"));
         old.run("ACL SETUSER bare on nopass ~orders* +@read");
         run("bare@", "", "").exits_with(2, &[r#""private""#, "NOPERM", "--match"]);
-        run("bare@", "", "--match orders*").exits_with(0, &["Only database 0", "Equal: 1 stream"]);
+        if old.is_at_least(7, 0) {
+            run("bare@", "", "--match orders*").exits_with(1, &["+function|list"]);
+        }
+        run("bare@", "", "--match orders* --accept permissions")
+            .exits_with(0, &["Only database 0", "Equal: 1 stream"]);
         old.run("ACL LOG RESET; EXPIRE orders 9999");
         run("reader@", "PASSWORD", "").exits_with(0, &["Equal: 2 streams"]);
         assert_eq!([old.send("ACL LOG").items(), new.send("ACL LOG").items()], [[], []]);

@@ -88,8 +88,11 @@ impl Functions {
         if has_libraries == Some(false) {
             return Ok(Some(Libraries::new()));
         }
-        let found = if_supported(libraries(source).await)?;
-        if found.is_none() && has_libraries == Some(true) {
+        let listed = libraries(source).await;
+        // A server that knows no such command has no functions either.
+        let is_forbidden = matches!(listed, Err(Fault::Forbidden(_)));
+        let found = if_supported(listed)?;
+        if found.is_none() && (is_forbidden || has_libraries == Some(true)) {
             self.forbidden
                 .push("the functions: to see them, the source's user needs +function|list".to_owned());
         }
