@@ -184,6 +184,43 @@ fn offline_backups_use_the_most_recent_intact_replica() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A node records a commit only some time after the reply, so a log that ends without one may still have acknowledged writes.
+#[test]
+fn a_damaged_replica_that_may_have_the_last_writes_is_a_gap() -> anyhow::Result<()> {
+    let mut source = Cluster::start(3, 1);
+    let operator = Operator::new();
+    std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
+    send(&source, "XADD orders * item first");
+    // An election would add an entry, whose commit the next write would record.
+    let (behind, current) = if source.status(0)["shards"][1]["leader"] == 3 { (2, 3) } else { (3, 2) };
+    source.wait_until_caught_up(behind - 1);
+    source.kill(behind - 1);
+    send(&source, "SAVE \n XADD orders * item second");
+    source.kill_all();
+    let assert_third_directory_is_needed = |warning: &str| {
+        let backup = format!("backup --replace file --folder data/node-1 --folder data/node-{behind}");
+        operator.fails(&source, &backup, warning);
+        operator.succeeds(&source, &format!("{backup} --partial"), "with 1 entry");
+        operator.succeeds(&source, &format!("{backup} --folder data/node-{current}"), "with 2 entries");
+    };
+
+    for snapshot in files(&operator.path("data/node-1/snapshots/1")).keys() {
+        fs::write(snapshot, "damaged")?;
+    }
+    assert_third_directory_is_needed("warning: shard 1:");
+
+    // Damage to the last entry would look like a write that the crash has cut short.
+    for segment in files(&operator.path("data/node-1/log")).keys() {
+        let mut bytes = fs::read(segment)?;
+        if let Some(at) = bytes.windows(5).position(|window| window == b"first") {
+            bytes[at] ^= 1;
+            fs::write(segment, bytes)?;
+        }
+    }
+    assert_third_directory_is_needed("shard 1: the log in data/node-1 is damaged");
+    Ok(())
+}
+
 /// The files below a directory, and when each was last changed.
 fn files(directory: &Path) -> BTreeMap<PathBuf, SystemTime> {
     let below = |path: PathBuf| match path.metadata().expect("readable") {

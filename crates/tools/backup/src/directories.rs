@@ -6,6 +6,7 @@
 //! that has it.
 
 mod holders;
+mod later_writes;
 mod replay;
 mod sources;
 

@@ -18,6 +18,7 @@ use rivermark_stream::{Machine, STREAMS};
 use rivermark_types::{ShardId, Slot, UnixMillis};
 
 use crate::directories::holders::{Holder, Holders, ImageId};
+use crate::directories::later_writes::{ComparedLog, later_writes};
 use crate::directories::replay::{Replayed, Replicas, downcast, report_unusable, streams_of};
 use crate::packing::{Damage, entries_at};
 
@@ -59,8 +60,6 @@ struct Candidate {
     replayed: Replayed,
     gaps: Vec<BlobLocation>,
     images: BTreeMap<ImageId, SlotRanges>,
-    /// Whether a data directory has committed writes that the replay lacks.
-    is_behind: bool,
 }
 
 impl Sources {
@@ -68,9 +67,6 @@ impl Sources {
         let mut sources = Self::default();
         match choose(replicas, ShardId::METADATA, METADATA) {
             Ok(chosen) => {
-                if chosen.is_behind {
-                    sources.incomplete_shards.insert(ShardId::METADATA);
-                }
                 let metadata = downcast::<rivermark_cluster::Machine>(chosen.replayed.machine);
                 let topology = (*metadata.topology()).clone();
                 sources.committed.point = topology.standby().point;
@@ -83,6 +79,7 @@ impl Sources {
                 }
                 sources.topology =
                     topology.forked_as(replicas.directories[0].data.cluster()).unwrap_or(topology);
+                sources.check_end(replicas, ShardId::METADATA, chosen.directory, chosen.log_end);
             }
             Err(damage) => sources.leave_out(replicas, ShardId::METADATA, damage)?,
         }
@@ -95,7 +92,7 @@ impl Sources {
         let mut unreadable = Vec::new();
         for shard in shards {
             match choose(replicas, shard, STREAMS) {
-                Ok(chosen) => sources.add(shard, chosen),
+                Ok(chosen) => sources.add(replicas, shard, chosen),
                 Err(damage) => unreadable.push((shard, damage)),
             }
         }
@@ -124,8 +121,9 @@ impl Sources {
     /// Removed shards must come last.
     fn add(
         &mut self,
+        replicas: &Replicas,
         shard: ShardId,
-        Candidate { directory, replayed, gaps, images, is_behind, .. }: Candidate,
+        Candidate { directory, log_end, replayed, gaps, images }: Candidate,
     ) {
         let machine = downcast::<Machine>(replayed.machine);
         let slot_epoch = machine.slot_epoch();
@@ -150,10 +148,22 @@ impl Sources {
         self.held_dead_letters.extend(machine.held_dead_letters());
         self.has_values |= machine.has_values();
         self.report_gaps(shard, &gaps);
-        if is_behind {
+        self.check_end(replicas, shard, directory, log_end);
+        if replayed.missing_image.is_some() {
             self.incomplete_shards.insert(shard);
         }
         self.shards.insert(shard, Source { directory, has_gaps: !gaps.is_empty(), slot_epoch, slots });
+    }
+
+    /// Records a gap if another directory may have acknowledged writes that the chosen replica lacks.
+    fn check_end(&mut self, replicas: &Replicas, shard: ShardId, chosen: usize, end: LogEnd) {
+        let chosen = &replicas.directories[chosen];
+        let logs =
+            replicas.directories.iter().map(|directory| ComparedLog::new(directory, shard, chosen, end));
+        for warning in later_writes(&Vec::from_iter(logs), self.topology.replicas(shard), &chosen.name) {
+            say_err!("warning: shard {shard}: {warning}");
+            self.incomplete_shards.insert(shard);
+        }
     }
 
     pub fn report_gaps(&mut self, shard: ShardId, gaps: &[BlobLocation]) {
@@ -226,8 +236,8 @@ fn choose(replicas: &Replicas, shard: ShardId, kind: MachineKind) -> Result<Cand
         }
     }
     let chosen = best.ok_or(damage.map(|(_, damage)| damage))?;
-    let is_behind = report_choice(replicas, shard, &chosen);
-    Ok(Candidate { is_behind, ..chosen })
+    report_choice(replicas, shard, &chosen);
+    Ok(chosen)
 }
 
 fn replay(
@@ -250,33 +260,18 @@ fn replay(
         machine.apply_payload(payload, blobs).map(|_| ControlFlow::Continue(()))
     })?;
     record_image(&mut *replayed.machine);
-    Ok(Candidate { directory, log_end, replayed, gaps, images, is_behind: false })
+    Ok(Candidate { directory, log_end, replayed, gaps, images })
 }
 
-/// Returns whether the chosen replica lacks committed writes.
-fn report_choice(replicas: &Replicas, shard: ShardId, chosen: &Candidate) -> bool {
-    let directory = &replicas.directories[chosen.directory];
+fn report_choice(replicas: &Replicas, shard: ShardId, chosen: &Candidate) {
+    let name = &replicas.directories[chosen.directory].name;
     match chosen.replayed.missing_image {
-        None => {
-            say_err!("shard {shard}: read from {} up to log entry {}", directory.name, chosen.log_end.index())
-        }
+        None => say_err!("shard {shard}: read from {name} up to log entry {}", chosen.log_end.index()),
         Some(ImageId { id, source }) => say_err!(
-            "warning: shard {shard}: read from {} only up to migration {id}, because no replica of shard {source} has the \
-             slots that it receives there. Add a more recent data directory if there is one",
-            directory.name
+            "warning: shard {shard}: read from {name} only up to migration {id}, because no replica of shard {source} has the \
+             slots that it receives there. Add a more recent data directory if there is one"
         ),
     }
-    let further = Vec::from_iter(
-        replicas.directories.iter().filter(|other| directory.data.lacks_commit_of(&other.data, shard)),
-    );
-    for other in &further {
-        say_err!(
-            "warning: shard {shard}: {} has committed writes that {} lacks. Back it up separately to save them",
-            other.name,
-            directory.name
-        );
-    }
-    chosen.replayed.missing_image.is_some() || !further.is_empty()
 }
 
 fn slot_ranges(ranges: &[(Slot, Slot)]) -> SlotRanges {

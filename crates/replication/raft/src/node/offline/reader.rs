@@ -13,7 +13,7 @@ use rivermark_raft_log::{EntryCodec, Options, RaftLog, SegmentPreparation, Write
 use rivermark_store::{NodeIdentity, SnapshotStore};
 use rivermark_tiering::HistoryOptions;
 use rivermark_types::limits::BATCH_BYTES_MAX;
-use rivermark_types::{BlobRef, LogIndex, ShardId};
+use rivermark_types::{BlobRef, LogIndex, NodeId, ShardId};
 
 use crate::codec::{Codec, decode_snapshot_meta};
 use crate::node::data_directory::LOG_DIRECTORY;
@@ -30,6 +30,7 @@ pub type ApplyPayload<'a> =
 
 pub struct OfflineReader {
     cluster: u128,
+    node: NodeId,
     log: RaftLog,
     snapshots: SnapshotStore,
     history: HistoryStore,
@@ -88,7 +89,7 @@ impl OfflineReader {
             HistoryStore::open(Arc::clone(&fs), path, history_files(HistoryOptions::default()), CACHE_BYTES);
         let history = history.map_err(io::Error::other)?;
         let snapshots = SnapshotStore::open(fs, path).map_err(io::Error::other)?;
-        Ok(Self { cluster, log, snapshots, history })
+        Ok(Self { cluster, node: identity.node, log, snapshots, history })
     }
 
     /// The blobs in the directory's history files.
@@ -98,6 +99,10 @@ impl OfflineReader {
 
     pub fn cluster(&self) -> u128 {
         self.cluster
+    }
+
+    pub fn node(&self) -> NodeId {
+        self.node
     }
 
     /// The shards that have any data in the directory. May contain duplicates.
@@ -114,17 +119,26 @@ impl OfflineReader {
     /// # Errors
     /// The replica is damaged.
     pub fn log_end(&self, shard: ShardId) -> io::Result<Option<LogEnd>> {
-        let logged = self.log.shard(shard).state().map_err(io::Error::other)?.last.map(log_id_from_log);
+        let logged = self.last_logged(shard)?;
         let meta = self
             .snapshots
             .latest(shard)?
             .map(|snapshot| decode_snapshot_meta(snapshot.meta().clone()))
             .transpose()?;
-        Ok(logged.max(meta.and_then(|meta| meta.last_log_id)).map(LogEnd))
+        Ok(logged.max(meta.and_then(|meta| meta.last_log_id).map(LogEnd)))
     }
 
-    /// Whether this directory's log, which ends later, lacks an entry that `other` has committed. False if a log cannot
-    /// be read.
+    /// Returns the end of the log without the snapshot, which may be damaged.
+    ///
+    /// # Errors
+    /// The log is damaged.
+    pub fn last_logged(&self, shard: ShardId) -> io::Result<Option<LogEnd>> {
+        let state = self.log.shard(shard).state().map_err(io::Error::other)?;
+        Ok(state.last.map(log_id_from_log).map(LogEnd))
+    }
+
+    /// Whether this directory's log lacks an entry that `other` has recorded as committed. A node records a commit only after
+    /// the reply, so false proves nothing.
     pub fn lacks_commit_of(&self, other: &Self, shard: ShardId) -> bool {
         let own = self.log.shard(shard);
         let other = other.log.shard(shard);
