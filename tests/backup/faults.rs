@@ -16,18 +16,18 @@ use crate::backup::operator::{Operator, assert_equal, send};
 /// More mebibytes than fit into the buffers between a node and the file.
 const ENTRIES: usize = 28;
 
-fn with_large_stream(nodes: u16) -> Cluster {
+pub(super) fn with_large_stream(nodes: u16) -> Cluster {
     let cluster = Cluster::start(nodes, 1);
     add_noise(&cluster, "large", ENTRIES, 1 << 20);
     cluster
 }
 
-fn kill(mut child: Child) {
+pub(super) fn kill(mut child: Child) {
     child.kill().and_then(|()| child.wait()).expect("it ends");
 }
 
 /// Starts a restore, and returns when the cluster has a part of the stream.
-fn begin_restore(operator: &Operator, cluster: &Cluster, line: &str, key: &str) -> Child {
+pub(super) fn begin_restore(operator: &Operator, cluster: &Cluster, line: &str, key: &str) -> Child {
     let mut restore = operator.command(cluster, line).spawn().expect("the binary runs");
     if send(cluster, &format!("XREAD COUNT 1 BLOCK 60000 STREAMS {key} 0")).items().is_empty() {
         panic!("nothing arrived: {:?}", restore.kill().and_then(|()| restore.wait_with_output()));
@@ -204,10 +204,11 @@ fn a_damaged_replica_that_may_have_the_last_writes_is_a_gap() -> anyhow::Result<
         operator.succeeds(&source, &format!("{backup} --folder data/node-{current}"), "with 2 entries");
     };
 
-    for snapshot in files(&operator.path("data/node-1/snapshots/1")).keys() {
-        fs::write(snapshot, "damaged")?;
-    }
+    let snapshot = files(&operator.path("data/node-1/snapshots/1")).into_keys().last().expect("a snapshot");
+    let intact = fs::read(&snapshot)?;
+    fs::write(&snapshot, "damaged")?;
     assert_third_directory_is_needed("warning: shard 1:");
+    fs::write(&snapshot, intact)?;
 
     // Damage to the last entry would look like a write that the crash has cut short.
     for segment in files(&operator.path("data/node-1/log")).keys() {
@@ -218,6 +219,25 @@ fn a_damaged_replica_that_may_have_the_last_writes_is_a_gap() -> anyhow::Result<
         }
     }
     assert_third_directory_is_needed("shard 1: the log in data/node-1 is damaged");
+
+    fs::remove_dir_all(operator.path("data/node-1/log"))?;
+    assert_third_directory_is_needed("shard 1: the log in data/node-1 is missing");
+    Ok(())
+}
+
+#[test]
+fn pruning_keeps_the_base_of_a_backup_that_stays() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
+    fs::create_dir(operator.path("nightly"))?;
+    let [unused, base, incremental] =
+        [2019, 2020, 2999].map(|year| format!("nightly/rivermark-{year}-01-01T000000Z.backup"));
+    operator.succeeds(&cluster, &format!("backup {unused}"), "");
+    operator.succeeds(&cluster, &format!("backup {base}"), "");
+    operator.succeeds(&cluster, &format!("backup --since {base} {incremental}"), "");
+    let printed = operator.succeeds(&cluster, "backup --into-directory nightly --keep-days 1", "");
+    assert!(!operator.path(&unused).exists(), "{printed}");
+    operator.succeeds(&cluster, &format!("backup --verify {base} {incremental}"), "OK");
     Ok(())
 }
 

@@ -56,12 +56,16 @@ impl Series {
         // The recent backups matter only if there are old ones.
         for name in names.iter().filter(|_| names.last().is_some_and(|last| *last < oldest)) {
             let path = self.directory.join(name);
-            let is_needed = kept.add(&path, *name == name_at(self.now_ms));
-            match is_needed {
-                _ if *name >= oldest => continue,
-                Ok(false) => {}
-                Ok(true) => {
-                    say!("kept {}, which is the last backup of another cluster", quote(&path));
+            let age = match name {
+                _ if *name == name_at(self.now_ms) => Age::JustWritten,
+                _ if *name >= oldest => Age::Recent,
+                _ => Age::Old,
+            };
+            match kept.add(&path, age) {
+                _ if age != Age::Old => continue,
+                Ok(None) => {}
+                Ok(Some(reason)) => {
+                    say!("kept {}, {reason}", quote(&path));
                     continue;
                 }
                 Err(error) => {
@@ -91,39 +95,58 @@ impl Series {
     }
 }
 
-/// The clusters that have a backup which stays. It gets the backups from the newest to the oldest.
+/// What the backups that stay have. It gets the backups from the newest to the oldest.
 #[derive(Default)]
 struct Kept {
-    with_complete: BTreeSet<u128>,
-    with_any: BTreeSet<u128>,
+    clusters_with_complete: BTreeSet<u128>,
+    clusters_with_any: BTreeSet<u128>,
+    /// The ids of the backups on which they build.
+    bases: BTreeSet<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Age {
+    JustWritten,
+    Recent,
+    Old,
 }
 
 impl Kept {
-    /// Returns whether a backup is its cluster's newest complete one, or its newest of all. `is_intact`: it was just written.
+    /// Returns why a backup stays even if it is old.
     ///
     /// # Errors
     /// The file cannot be read, although it may be intact.
-    fn add(&mut self, path: &Path, is_intact: bool) -> anyhow::Result<bool> {
-        match self.examine(path, is_intact) {
-            Err(error) if is_useless(&error) => Ok(false),
-            other => other,
+    fn add(&mut self, path: &Path, age: Age) -> anyhow::Result<Option<&'static str>> {
+        let file = match BackupFile::open(path, 1) {
+            Err(error) if is_useless(&error) => return Ok(None),
+            opened => opened?,
+        };
+        let reason = if self.is_last_of_cluster(&file, age)? {
+            Some("which is the last backup of another cluster")
+        } else {
+            self.bases.contains(&file.id()).then_some("on which a later backup builds")
+        };
+        if reason.is_some() || age != Age::Old {
+            self.bases.extend(file.summary.earlier.iter().map(|(id, _)| id));
         }
+        Ok(reason)
     }
 
-    fn examine(&mut self, path: &Path, is_intact: bool) -> anyhow::Result<bool> {
-        let file = BackupFile::open(path, 1)?;
-        let Some(cluster) = file.topology.cluster_id().filter(|id| !self.with_complete.contains(id)) else {
+    /// Returns whether a backup is its cluster's newest complete one, or its newest of all.
+    fn is_last_of_cluster(&mut self, file: &BackupFile, age: Age) -> anyhow::Result<bool> {
+        let Some(cluster) = file.topology.cluster_id().filter(|id| !self.clusters_with_complete.contains(id))
+        else {
             return Ok(false);
         };
         let mut gaps = Gaps::default();
         add_gaps_of_backup(&mut gaps, &file.summary.missing_shards, &file.topology);
         if !gaps.is_empty() || !file.summary.earlier.is_empty() {
-            return Ok(self.with_any.insert(cluster));
+            return Ok(self.clusters_with_any.insert(cluster));
         }
         // A damaged backup must not displace an earlier one.
-        match if is_intact { Ok(()) } else { file.check_frames(|_| ()) } {
-            Ok(()) => Ok(self.with_complete.insert(cluster)),
-            Err(error) if is_useless(&error) => Ok(self.with_any.insert(cluster)),
+        match if age == Age::JustWritten { Ok(()) } else { file.check_frames(|_| ()) } {
+            Ok(()) => Ok(self.clusters_with_complete.insert(cluster)),
+            Err(error) if is_useless(&error) => Ok(self.clusters_with_any.insert(cluster)),
             Err(error) => Err(error),
         }
     }

@@ -1,6 +1,6 @@
 //! Decides whether the replicas that a backup does not use may have acknowledged writes that the chosen replica lacks.
 //!
-//! A node records a commit only after the reply, and a damaged log has no known end. So only Raft's rule for elections can clear
+//! A node records a commit only after the reply, and a damaged or missing log has no known end. So only Raft's rule for elections can clear
 //! such a replica: the most up-to-date log of any majority has all committed entries.
 
 use rivermark_raft::LogEnd;
@@ -17,7 +17,7 @@ pub(super) struct ComparedLog<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Comparison {
-    Absent,
+    Missing,
     NotLater,
     Later,
     Damaged,
@@ -32,7 +32,8 @@ impl<'a> ComparedLog<'a> {
         let log_end = data.log_end(shard).or_else(|error| data.last_logged(shard)?.map(Some).ok_or(error));
         let comparison = match log_end {
             _ if chosen.data.lacks_commit_of(data, shard) => Comparison::HasOtherCommits,
-            Ok(None) => Comparison::Absent,
+            _ if data.lacks_log(shard) => Comparison::Missing,
+            Ok(None) => Comparison::Missing,
             Ok(Some(other)) if other <= end => Comparison::NotLater,
             Ok(Some(_)) => Comparison::Later,
             Err(_) => Comparison::Damaged,
@@ -55,9 +56,10 @@ pub(super) fn later_writes(logs: &[ComparedLog<'_>], voters: &[NodeId], chosen: 
         let state = match log.comparison {
             Comparison::HasOtherCommits => {
                 return Some(format!(
-                    "{directory} has committed writes that {chosen} lacks. Back it up separately to save them"
+                    "{directory} has committed writes that {chosen} lacks. If its replica is intact, back it up separately to save them"
                 ));
             }
+            Comparison::Missing if !has_all_commits && voters.contains(&log.node) => "is missing",
             Comparison::Later if !has_all_commits => "ends later",
             Comparison::Damaged if !has_all_commits => "is damaged",
             _ => return None,
@@ -71,14 +73,19 @@ pub(super) fn later_writes(logs: &[ComparedLog<'_>], voters: &[NodeId], chosen: 
 
 #[cfg(test)]
 mod tests {
-    use super::Comparison::{Absent, Damaged, HasOtherCommits, Later, NotLater};
+    use super::Comparison::{Damaged, HasOtherCommits, Later, Missing, NotLater};
     use super::*;
 
     #[test]
-    fn only_a_majority_clears_a_log_that_is_later_or_damaged() {
+    fn only_a_majority_clears_a_log_that_is_later_damaged_or_missing() {
         let cases: [(u64, &[(u64, Comparison)], usize); _] = [
             (3, &[(1, NotLater)], 0),
-            (3, &[(1, NotLater), (2, Absent)], 0),
+            (3, &[(1, Missing)], 1),
+            (3, &[(1, NotLater), (2, Missing)], 1),
+            (3, &[(1, NotLater), (2, Missing), (3, NotLater)], 0),
+            // The other directory is of a node without the shard, or from before the shard was created.
+            (3, &[(1, NotLater), (4, Missing)], 0),
+            (1, &[(1, NotLater), (1, Missing)], 0),
             (3, &[(1, NotLater), (2, Later)], 1),
             (3, &[(1, NotLater), (2, Damaged)], 1),
             (3, &[(1, NotLater), (2, Later), (3, Damaged)], 2),
@@ -86,7 +93,7 @@ mod tests {
             (3, &[(1, NotLater), (2, Damaged), (3, NotLater)], 0),
             (3, &[(1, NotLater), (2, HasOtherCommits), (3, NotLater)], 1),
             // A wiped node, a second copy and a node without a vote are no part of a majority.
-            (3, &[(1, NotLater), (2, Later), (3, Absent)], 1),
+            (3, &[(1, NotLater), (2, Later), (3, Missing)], 2),
             (3, &[(1, NotLater), (2, Later), (1, NotLater)], 1),
             (3, &[(1, NotLater), (2, Later), (4, NotLater)], 1),
             (1, &[(1, NotLater), (1, Later)], 1),

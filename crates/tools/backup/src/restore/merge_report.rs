@@ -286,7 +286,9 @@ fn contents(got: &Merged) -> String {
 
 fn explain(refusal: MergeRefusal) -> &'static str {
     match refusal {
-        MergeRefusal::Incomplete => "a client keeps changing or deleting its temporary key `{N}merging:…`",
+        MergeRefusal::Incomplete => {
+            "another restore or a client keeps changing its temporary key `{N}merging:…`. Stop that, and merge again"
+        }
         MergeRefusal::Changed => "it was trimmed or replaced meanwhile. Stop what trims it, and merge again",
         MergeRefusal::Diverged => {
             "it has other entries under the backup's ids, or ends before the backup does"

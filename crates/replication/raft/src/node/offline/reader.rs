@@ -73,7 +73,7 @@ impl OfflineReader {
         let fs: SharedFileSystem = Arc::new(ReadOnlyOverlay::default());
         let identity = NodeIdentity::read(&*fs, path)?;
         let identity = identity.ok_or_else(|| {
-            io::Error::other("it is not a node's data directory: it has no `identity` file")
+            io::Error::other("it is not a node's data directory: it has no `identity` file. Correct the path, or leave it out")
         })?;
         let cluster =
             identity.cluster.ok_or_else(|| io::Error::other("its node never joined a cluster"))?.get();
@@ -135,6 +135,11 @@ impl OfflineReader {
     pub fn last_logged(&self, shard: ShardId) -> io::Result<Option<LogEnd>> {
         let state = self.log.shard(shard).state().map_err(io::Error::other)?;
         Ok(state.last.map(log_id_from_log).map(LogEnd))
+    }
+
+    /// Whether the log has neither a vote nor an entry of the shard. A snapshot may remain.
+    pub fn lacks_log(&self, shard: ShardId) -> bool {
+        matches!((self.log.shard(shard).vote(), self.last_logged(shard)), (Ok(None), Ok(None)))
     }
 
     /// Whether this directory's log lacks an entry that `other` has recorded as committed. A node records a commit only after
