@@ -18,7 +18,9 @@ use rivermark_backup::InMemoryBackup;
 use rivermark_cluster::{Command, GoalChange};
 use rivermark_commands::point::{PointError, Selection};
 use rivermark_raft::AdminClient;
-use rivermark_standby::{Copied, Facts, Failure, Follower, Loss, Mode, Options, Refusal, Session, Start};
+use rivermark_standby::{
+    Copied, Facts, Failure, Follower, Loss, Mode, Options, Refusal, RoleInfo, Session, Site, Start,
+};
 use rivermark_tests::Reply;
 use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, UnixMillis};
@@ -174,7 +176,9 @@ impl Operator<'_> {
         let _active = Active::new(Feature::Standby);
         let began = Instant::now();
         let mut is_verified = false;
+        let mut epoch_before_last_point = None;
         loop {
+            let epoch = self.agreed_epoch();
             let follows_recovery = self.run.requests.has_recovered_slots.get();
             let must_stop = self.run.requests.has_recovered_slots.get()
                 && self.has_copy.get()
@@ -199,6 +203,8 @@ impl Operator<'_> {
             // Resharding can remove the shards whose losses show the recovery.
             self.sites.knows_recovery.set(follows_recovery && !self.run.plan.spec.has(Feature::Reshard));
             self.check_copy(&copied).await?;
+            self.check_restores(epoch_before_last_point).await?;
+            epoch_before_last_point = epoch;
             is_verified |= copied.is_verified;
             if is_last
                 && is_verified
@@ -241,6 +247,32 @@ impl Operator<'_> {
             Ok(Err(what)) => bail!("{what}"),
             Ok(Ok(())) | Err(_) => Ok(()),
         }
+    }
+
+    /// Returns the epoch of the source's topology, if all its nodes have the same one.
+    fn agreed_epoch(&self) -> Option<u64> {
+        let epoch = latest_topology(self.run.source).epoch();
+        self.run.source.iter().all(|machine| machine.topology().epoch() == epoch).then_some(epoch)
+    }
+
+    /// If the source's topology has stayed at `epoch` for two points, the standby must know whether it has an unfinished restore.
+    async fn check_restores(&self, epoch: Option<u64>) -> Result<()> {
+        let plan = &self.run.plan;
+        if !plan.spec.has(Feature::Restores) || plan.may_lose_writes() || epoch.is_none() {
+            return Ok(());
+        }
+        let Ok(Ok(info)) = timeout(CHECK_TIMEOUT, RoleInfo::read(&self.sites, Site::Standby)).await else {
+            return Ok(());
+        };
+        let source = latest_topology(self.run.source);
+        // The nodes of the previous release are today's code, and report their restores too.
+        let expected = source.has_unfinished_restore();
+        ensure!(
+            Some(source.epoch()) != epoch || info.has_unfinished_restore == Some(expected),
+            "whether the source has an unfinished restore is {expected}, but the standby has recorded {:?}",
+            info.has_unfinished_restore
+        );
+        Ok(())
     }
 
     async fn back_up_forever(&self) -> Result<Infallible> {

@@ -8,6 +8,7 @@ use rivermark_tests::Cluster;
 use rustix::process::Signal;
 
 use crate::backup::consistency::{StopOnDrop, TRANSACTION, restore};
+use crate::backup::faults::{begin_restore, kill, with_large_stream};
 use crate::backup::operator::{Operator, send};
 use crate::import::client::Client;
 use crate::import::program::import;
@@ -78,4 +79,46 @@ fn a_standby_without_a_point_is_saved_only_as_a_partial_backup() {
     operator.fails(&standby, "backup file", "cannot show its source at one instant");
     let printed = operator.succeeds(&standby, "backup --partial file", "is not one instant of its source");
     assert!(printed.contains("does not count as the cluster's last backup"), "{printed}");
+}
+
+#[test]
+fn half_a_restore_into_the_source_is_a_gap_at_the_standby() -> anyhow::Result<()> {
+    let source = with_large_stream(1);
+    let standby = Cluster::start(1, 1);
+    let operator = Operator::new();
+    operator.succeeds(&source, "backup file", "");
+    send(&source, "DEL large");
+    let mut follower = import(&Client::open(source.port(0)), &Client::open(standby.port(0)), "--standby");
+    follower.prints("The copy is complete");
+    // The second point after a change has been taken entirely after it.
+    let wait_for_two_points = || {
+        for _ in 0..2 {
+            send(&source, "XADD marks * n 1");
+            standby.wait_until("the standby has a new point", |standby| {
+                send(standby, "XLEN marks") == send(&source, "XLEN marks")
+            });
+        }
+    };
+    let old = operator.path("nightly/rivermark-2020-01-01T000000Z.backup");
+    std::fs::create_dir(operator.path("nightly"))?;
+    operator.succeeds(&standby, &format!("backup {}", old.display()), "");
+
+    kill(begin_restore(&operator, &source, "restore file", "large"));
+    wait_for_two_points();
+    let gap = "a restore into the standby's source was unfinished";
+    operator.fails(&standby, "backup --into-directory nightly --keep-days 1", gap);
+    assert!(old.exists());
+    operator.succeeds(&standby, "backup --partial half", gap);
+    operator.fails(&standby, "backup --verify half", gap);
+
+    operator.succeeds(&source, "restore file", "");
+    wait_for_two_points();
+    operator.succeeds(&standby, "backup whole", "");
+
+    kill(begin_restore(&operator, &source, "restore file --into copy:", "copy:large"));
+    wait_for_two_points();
+    operator.fails(&standby, "promote", "A restore into the source was unfinished");
+    operator.succeeds(&standby, "promote --accept incomplete-copy", "");
+    operator.succeeds(&standby, "backup promoted", "");
+    Ok(())
 }

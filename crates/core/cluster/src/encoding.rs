@@ -488,7 +488,10 @@ message! { "function", FunctionInfo { 1 => name: one, 2 => description: optional
 message! { "library", Library { 1 => name: one, 2 => code: one, 3 => functions: repeated } }
 message! { "libraries", AddLibraries { 1 => libraries: repeated, 2 => flushes: one, 3 => replaces: one } }
 
-message! { "standby", Standby { 1 => assigned: one, 2 => source: one, 3 => promoted_at: optional, 4 => point: unless_default } }
+message! { "standby", Standby {
+    1 => assigned: one, 2 => source: one, 3 => promoted_at: optional, 4 => point: unless_default,
+    5 => has_unfinished_restore: unless_default
+} }
 message! { "named login", NamedLogin { 1 => name: one, 2 => role: one, 3 => public_key: one } }
 numbered! { "login role", LoginRole { 1 => Backup, 2 => Operator } }
 message! { "known standby", KnownStandby { 1 => id: one, 2 => follower_host: one, 3 => seen_at: one } }
@@ -507,7 +510,10 @@ variants! { "standby change", StandbyChange:
     4 => BeginPromotion { 1 => is_forced: one },
     5 => EndPromotion { 1 => seen_epoch: one, 2 => now: one },
     6 => Heartbeat { 1 => follower: one, 2 => now: one, 3 => problem: one, 4 => cursor: one, 5 => warning: one },
-    7 => Commit { 1 => follower: one, 2 => point: one, 3 => complete_at: one, 4 => lag_ms: one, 5 => now: one, 6 => completion: one },
+    7 => Commit {
+        1 => follower: one, 2 => point: one, 3 => complete_at: one, 4 => lag_ms: one, 5 => now: one, 6 => completion: one,
+        7 => has_unfinished_restore: unless_default
+    },
 }
 
 message! { "archive", ArchiveProgress {

@@ -13,6 +13,8 @@ pub struct Standby {
     pub promoted_at: Option<UnixMillis>,
     /// The last point that was committed before the role was assigned, or 0. A shard that still has it staged swaps it in.
     pub point: u64,
+    /// Whether a restore into the source was unfinished at the last committed point.
+    pub has_unfinished_restore: bool,
 }
 
 /// The follower's description of what it copies.
@@ -114,6 +116,7 @@ pub enum StandbyChange {
         lag_ms: u64,
         now: UnixMillis,
         completion: Vec<u8>,
+        has_unfinished_restore: bool,
     },
     BeginPromotion {
         is_forced: bool,
@@ -141,6 +144,7 @@ impl StandbyChange {
     /// The first cluster version in which it may enter the log.
     pub(crate) fn version(&self) -> u32 {
         match self {
+            Self::Commit { has_unfinished_restore: true, .. } => versions::RESTORES_OF_SOURCES,
             Self::Heartbeat { .. } | Self::Commit { .. } => versions::POINTS,
             Self::Report { progress, .. } if !progress.warning.is_empty() => versions::POINTS,
             _ => versions::STANDBY,
@@ -229,8 +233,17 @@ impl Standby {
                 progress.cursor.clone_from(cursor);
                 progress.warning.clone_from(warning);
             }
-            StandbyChange::Commit { follower, point, complete_at, lag_ms, now, completion } => {
+            StandbyChange::Commit {
+                follower,
+                point,
+                complete_at,
+                lag_ms,
+                now,
+                completion,
+                has_unfinished_restore,
+            } => {
                 self.ensure_follower(*follower)?;
+                self.has_unfinished_restore = *has_unfinished_restore;
                 (progress.point, progress.complete_at) = (*point, Some(*complete_at));
                 (progress.lag_ms, progress.reported_at) = (*lag_ms, *now);
                 progress.completion.clone_from(completion);

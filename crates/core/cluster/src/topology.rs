@@ -306,6 +306,11 @@ impl Topology {
         &self.restores
     }
 
+    /// Whether the data may be that of half a restore, into this cluster or into the source of this standby.
+    pub fn has_unfinished_restore(&self) -> bool {
+        !self.restores.is_empty() || (self.standby.is_read_only() && self.standby.has_unfinished_restore)
+    }
+
     pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {
         &self.nodes
     }

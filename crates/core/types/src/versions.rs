@@ -138,3 +138,5 @@ pub const KEPT_DEAD_LETTERS: u32 = 13;
 pub const RECORDED_MERGES: u32 = 13;
 /// A stream remembers the loads of `rivermark add --idempotent-id`.
 pub const LOADS: u32 = 13;
+/// A standby records whether a restore into its source was unfinished at its point.
+pub const RESTORES_OF_SOURCES: u32 = 13;

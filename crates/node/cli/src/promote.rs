@@ -51,7 +51,7 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
                  except to keys that the follower's --match, --exclude or --db left out. Those are missing or out of date.",
                 human::utc(complete_at)
             );
-            match report_copy_by_key(client).await {
+            match examine_copy(client, &mut gaps).await {
                 Ok(is_copied_by_key) => is_one_instant = !is_copied_by_key,
                 Err(error) => say_err!(
                     "rivermark: warning: cannot find out whether the copy is one instant of the source. To learn that, run this \
@@ -82,13 +82,19 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
     })
 }
 
-/// Warns of a copy that was made key by key. That is no gap, because it lacks only some of the last writes. The function asks after
-/// the promotion, because a follower can switch to points until then.
-async fn report_copy_by_key(client: &Client) -> anyhow::Result<bool> {
+/// Returns whether the copy was made key by key. That is no gap, because such a copy lacks only some of the last writes, but half a
+/// restore is one. The function asks after the promotion, because a follower can commit points until then.
+async fn examine_copy(client: &Client, gaps: &mut Gaps) -> anyhow::Result<bool> {
     let command = ["XSTANDBY", "INFO"].map(Text::of).into();
     let CommandReply::Numbers(info) = send(client, 0, command).await? else {
         bail!("the node's reply has no fields")
     };
+    if info.get("source-restoring").is_some_and(|count| *count != 0) {
+        gaps.add(Gap::IncompleteCopy, || {
+            "A restore into the source was unfinished at that time, so its keys may be missing or incomplete."
+                .to_owned()
+        });
+    }
     let is_copied_by_key = *info.get("copied-by-key").context("the node does not say")? != 0;
     result::record(json!({ "is_one_instant": !is_copied_by_key }));
     if is_copied_by_key {

@@ -151,6 +151,8 @@ pub enum Mutant {
     PromoteWithoutCompletion,
     /// A standby's shards show what is staged before its point is committed.
     ShowBeforeCommit,
+    /// A follower does not tell its standby that a restore into the source is unfinished.
+    HideRestoreOfSource,
     /// An archiver stores the result of a comparison as if it were the changes since its last point.
     ArchiveComparisonAsChanges,
     /// An archiver looks only at the names in a listing.

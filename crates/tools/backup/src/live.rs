@@ -64,9 +64,12 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
             );
         }
         // A restore may have begun since the connection was made. One that begins after the point does not affect the backup.
-        let restoring = remote.operator.topology().await.ok().filter(|latest| {
-            latest.epoch() > remote.topology.epoch() && !latest.unfinished_restores().is_empty()
-        });
+        let restoring = remote
+            .operator
+            .topology()
+            .await
+            .ok()
+            .filter(|latest| latest.epoch() > remote.topology.epoch() && latest.has_unfinished_restore());
         expect(&mut writer.lock().out, shards.iter().map(|shard| shard.bytes).sum());
         writer.lock().has_values = has_values;
         // Each shard gets a run.

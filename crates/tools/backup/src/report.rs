@@ -138,9 +138,11 @@ pub(crate) fn add_gaps_of_backup(gaps: &mut Gaps, missing_shards: &[u32], topolo
             _ => format!("the backup is partial: it lacks the streams of shard {shard}, or some of their entries"),
         });
     }
-    if !topology.unfinished_restores().is_empty() {
+    if topology.has_unfinished_restore() {
+        let target =
+            if topology.unfinished_restores().is_empty() { "the standby's source" } else { "its cluster" };
         gaps.add(Gap::UnfinishedRestore, || {
-            "the backup is partial: a restore into its cluster was unfinished, so streams may be missing or incomplete".to_owned()
+            format!("the backup is partial: a restore into {target} was unfinished, so streams may be missing or incomplete")
         });
     }
 }

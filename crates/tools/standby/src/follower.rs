@@ -3,7 +3,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rivermark_commands::point::{PointError, Selection};
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::limits::POINT_IDLE_MS_MAX;
 use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -187,12 +189,15 @@ impl Follower {
             failures: self.failures,
             keep: None,
         };
+        let was_restoring = session.has_unfinished_restore();
         let asked_at = Instant::now();
         let point: Point = call(sites, (Site::Source, "POINT"), &request, &selection.patterns).await?;
         let interval = Duration::from_micros(point.paused_us) * INTERVAL_IN_PAUSES;
         self.next_point_at = asked_at + interval.clamp(POINT_INTERVAL, POINT_INTERVAL_MAX);
         self.source_bytes = point.stored_bytes;
         session.verify_point(sites, &point).await?;
+        // The restore may have ended between the point and the check.
+        let commit_options = commit_options(sites, was_restoring || session.has_unfinished_restore()).await?;
 
         let transfer = Transfer::new(sites, &selection, &point, registration.epoch, !state.is_complete);
         let earlier = self.unfinished.take();
@@ -232,7 +237,7 @@ impl Follower {
             completion: point.completion.clone(),
             staged: transfer.staged.take().into_iter().collect(),
         };
-        call::<S, bool>(sites, (Site::Standby, "COMMIT"), &commit, &[]).await?;
+        call::<S, bool>(sites, (Site::Standby, "COMMIT"), &commit, &commit_options).await?;
         self.needs_new_id = false;
         self.must_compare = false;
         self.copied_bytes = Some(point.stored_bytes);
@@ -253,6 +258,17 @@ impl Follower {
         }
         Ok(copied)
     }
+}
+
+/// Returns the options of XSTANDBY COMMIT. A standby of the previous release would refuse RESTORING.
+async fn commit_options<S: Sites>(sites: &S, has_unfinished_restore: bool) -> Done<S, Vec<Bytes>> {
+    if has_unfinished_restore
+        && !mutants::is_on(Mutant::HideRestoreOfSource)
+        && RoleInfo::read(sites, Site::Standby).await?.has_unfinished_restore.is_some()
+    {
+        return Ok(vec!["RESTORING".into()]);
+    }
+    Ok(Vec::new())
 }
 
 /// Returns how many bytes of edits even a full standby takes. It must get the deletions that free its memory, so that is as much as the

@@ -122,6 +122,7 @@ pub struct Position {
     pub cluster_id: String,
     /// Changes with users, default policies, functions and nodes.
     pub topology_epoch: u64,
+    pub(crate) has_unfinished_restore: bool,
     pub cursor: Cursor,
     pub(crate) counters: LossCounters,
     /// Set if a shard lacks the batch whose stamp was in the request.
@@ -137,6 +138,7 @@ impl Position {
         let mut position = Self {
             cluster_id: reply.field("cluster-id")?.text()?,
             topology_epoch: reply.field("epoch")?.count()?,
+            has_unfinished_restore: reply.optional_count("restoring")? == Some(1),
             ..Self::default()
         };
         for row in reply.field("shards")?.list()? {

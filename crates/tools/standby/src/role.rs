@@ -16,6 +16,8 @@ pub struct RoleInfo {
     pub cursor: Cursor,
     /// The point of the source that the copy equals. It is 0 while the copy is incomplete, or if it was made key by key.
     pub point: u64,
+    /// Whether a restore into the source was unfinished at that point. It is `None` if the cluster's version cannot record that.
+    pub has_unfinished_restore: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +66,7 @@ impl RoleInfo {
             promoted_at: info.optional_count("promoted-at")?,
             cursor: Cursor::parse(&info.field("cursor")?.text()?).ok_or(Malformed("a cursor"))?,
             point: info.optional_count("point")?.unwrap_or(0),
+            has_unfinished_restore: info.optional_count("source-restoring")?.map(|count| count > 0),
         })
     }
 }

@@ -119,6 +119,11 @@ impl Session {
         self.position.borrow().topology_epoch
     }
 
+    /// Returns whether a restore into the source was unfinished at the last check.
+    pub(crate) fn has_unfinished_restore(&self) -> bool {
+        self.position.borrow().has_unfinished_restore
+    }
+
     /// Checks that the source has lost nothing up to now that the standby may have. Concurrent calls share their requests.
     ///
     /// # Errors

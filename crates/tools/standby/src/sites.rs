@@ -90,16 +90,16 @@ pub(crate) fn is_selected(databases: Option<&[u32]>, database: u32) -> bool {
     databases.is_none_or(|all| all.contains(&database))
 }
 
-/// Sends a subcommand of XSTANDBY whose request is binary. The patterns are arguments of their own, so that the server can check them
+/// Sends a subcommand of XSTANDBY whose request is binary. Patterns are `arguments` of their own, so that the server can check them
 /// against the user's permissions.
 pub(crate) async fn call<S: Sites, T: WireValue>(
     sites: &S,
     (site, subcommand): (Site, &'static str),
     request: &impl WireValue,
-    patterns: &[Bytes],
+    arguments: &[Bytes],
 ) -> Done<S, T> {
     let mut command = vec![Bytes::from("XSTANDBY"), subcommand.into(), seal(request)];
-    command.extend_from_slice(patterns);
+    command.extend_from_slice(arguments);
     let reply = sites.send_apart(site, command).await.map_err(Failure::Site)?;
     Ok(open_reply(reply.bytes()?).ok_or(Failure::Damaged)??)
 }

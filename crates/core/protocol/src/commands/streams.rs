@@ -280,7 +280,7 @@ const XSTANDBY: &[CommandSpec] = &[
         "O(N) for N shards and changes",
         "Lists the keys that have changed since an earlier reply.",
     ),
-    standby_row("xstandby|commit", 3, ADMIN, xstandby::commit).audit(Audit::Never).doc(
+    standby_row("xstandby|commit", -3, ADMIN, xstandby::commit).audit(Audit::Never).doc(
         OWN_0_6,
         "O(N) for N staged keys",
         "Makes a staged point the copy of a standby.",

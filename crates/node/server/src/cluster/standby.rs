@@ -90,13 +90,21 @@ pub async fn execute(
             reply(points::read(shards, request).await)
         }
         StandbyRequest::Stage(request) => reply(staging::stage(shards, open_request(&request)?).await),
-        StandbyRequest::Commit(request) => {
+        StandbyRequest::Commit { request, has_unfinished_restore } => {
             let CommitRequest { follower, point, time, lag_ms, completion, staged } = open_request(&request)?;
             let completion =
                 if completion.is_empty() { Vec::new() } else { messages::seal(&completion).into() };
             change(
                 cluster,
-                StandbyChange::Commit { follower, point, complete_at: time, lag_ms, now, completion },
+                StandbyChange::Commit {
+                    follower,
+                    point,
+                    complete_at: time,
+                    lag_ms,
+                    now,
+                    completion,
+                    has_unfinished_restore,
+                },
             )
             .await?;
             reply(staging::swap(shards, point, staged).await.map(|()| true))
@@ -195,6 +203,7 @@ async fn changes(
         ("epoch", number(topology.epoch())),
         ("time", number(now.get())),
         ("shards", Frame::Array(rows)),
+        ("restoring", number(topology.has_unfinished_restore().into())),
     ]))
 }
 
@@ -256,6 +265,9 @@ async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {
     // A promotion forgets the point of the copy, but the topology then has that of its completion.
     let point = if standby.is_read_only() { progress.point } else { standby.point };
     let is_copied_by_key = progress.complete_at.is_some() && point == 0;
+    // A null tells the follower that the cluster cannot record it yet.
+    let source_restoring = (topology.version() >= versions::RESTORES_OF_SOURCES)
+        .then_some(standby.has_unfinished_restore.into());
     Ok(Frame::fields([
         ("role", Frame::literal(role)),
         ("epoch", number(standby.assigned.epoch)),
@@ -271,6 +283,7 @@ async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {
         ("point", number(progress.point)),
         ("copied-by-key", number(is_copied_by_key.into())),
         ("archived", number(topology.expects_archive().into())),
+        ("source-restoring", source_restoring.map_or(Frame::Null, number)),
     ]))
 }
 

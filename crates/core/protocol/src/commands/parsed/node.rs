@@ -242,7 +242,10 @@ pub enum StandbyRequest {
     Point(Bytes, Vec<Bytes>),
     Read(Bytes, Vec<Bytes>),
     Stage(Bytes),
-    Commit(Bytes),
+    Commit {
+        request: Bytes,
+        has_unfinished_restore: bool,
+    },
     /// Whether the source has an archive.
     Archived(bool),
     Info,

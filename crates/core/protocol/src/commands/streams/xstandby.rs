@@ -85,9 +85,13 @@ pub(super) fn stage(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
     Ok(request(StandbyRequest::Stage(bytes(&mut arguments)?)))
 }
 
-/// `XSTANDBY COMMIT request`
+/// `XSTANDBY COMMIT request [RESTORING]`
 pub(super) fn commit(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    Ok(request(StandbyRequest::Commit(bytes(&mut arguments)?)))
+    let commit = StandbyRequest::Commit {
+        request: bytes(&mut arguments)?,
+        has_unfinished_restore: arguments.option("RESTORING", 0),
+    };
+    arguments.end().map(|()| request(commit))
 }
 
 fn bytes(arguments: &mut Arguments<'_>) -> Result<Bytes, ReplyError> {
@@ -126,8 +130,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Record whether the source has an archive, so that a promoted standby asks for one.",
             "CHANGES [<shard> <index>[@<stamp>] ...]",
             "    List the keys that have changed since an earlier reply.",
-            "COMMIT <request>",
-            "    Make the point that the follower has staged the standby's copy.",
+            "COMMIT <request> [RESTORING]",
+            "    Make the staged point the standby's copy. RESTORING says that a restore into the source was unfinished.",
             "FOLLOW <follower> <epoch> <address> <cluster-id> <selection> <losses>",
             "    Make this cluster a standby, to which only this follower may write.",
             "INFO",
