@@ -14,7 +14,7 @@ pub const OWNED: usize = 16;
 /// In addition, for one that is in a key queue.
 pub const KEY_QUEUE_MEMBER: usize = 56;
 pub const IDEMPOTENCE: usize = 80;
-pub const LOAD: usize = 56;
+pub const LOAD: usize = 88;
 pub const PRODUCER: usize = 80;
 pub const IDEMPOTENT_ID: usize = 96;
 /// A message in an outbox or an inbox, without its contents.

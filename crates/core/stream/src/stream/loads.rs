@@ -21,20 +21,29 @@ struct Load {
     id: u64,
     /// How many entries its runs have added.
     entries: u64,
-    /// The run that has sent all of those, if one is known.
-    complete_run: Option<u64>,
+    /// The last batch, if its run had sent all earlier entries, and the stream has forgotten none of its pairs.
+    current: Option<CurrentBatch>,
     /// The lowest id under which one of its pairs is kept. `None` once the stream has forgotten that pair.
     oldest: Option<EntryId>,
 }
 
+/// A run repeats a batch whose reply was lost, perhaps after its pairs have expired. So the run alone does not make an entry new.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct CurrentBatch {
+    batch: LoadBatch,
+    /// The lowest id under which one of its pairs is kept.
+    oldest: EntryId,
+}
+
 wire_struct! {
     Loads { all }
-    Load { id, entries, complete_run, oldest }
+    Load { id, entries, current, oldest }
+    CurrentBatch { batch, oldest }
 }
 
 impl Load {
     fn is_sent_by(&self, batch: LoadBatch) -> bool {
-        self.complete_run == Some(batch.run) || self.entries <= batch.accepted
+        self.entries <= batch.accepted || self.current.is_some_and(|current| current.batch == batch)
     }
 }
 
@@ -47,12 +56,14 @@ impl Loads {
 
     /// Counts an added entry, whose pair is kept under this id.
     pub fn count(&mut self, batch: LoadBatch, kept_under: EntryId) {
-        let new = Load { id: batch.load, entries: 0, complete_run: None, oldest: Some(kept_under) };
+        let new = Load { id: batch.load, entries: 0, current: None, oldest: Some(kept_under) };
         let position = self.all.iter().rposition(|load| load.id == batch.load);
         let load = position.map_or(new, |position| self.all.remove(position));
+        let earlier = load.current.filter(|current| current.batch == batch);
+        let oldest = earlier.map_or(kept_under, |earlier| earlier.oldest.min(kept_under));
         self.all.push(Load {
             entries: load.entries.saturating_add(1),
-            complete_run: load.is_sent_by(batch).then_some(batch.run),
+            current: load.is_sent_by(batch).then_some(CurrentBatch { batch, oldest }),
             oldest: load.oldest.map(|oldest| oldest.min(kept_under)),
             ..load
         });
@@ -63,12 +74,16 @@ impl Loads {
     pub fn expire(&mut self, up_to: EntryId) {
         for load in &mut self.all {
             load.oldest.take_if(|oldest| *oldest <= up_to);
+            load.current.take_if(|current| current.oldest <= up_to);
         }
     }
 
     pub fn set_back(&mut self, back_ms: u64) {
-        for oldest in self.all.iter_mut().flat_map(|load| &mut load.oldest) {
-            oldest.ms = oldest.ms.saturating_sub(back_ms);
+        for load in &mut self.all {
+            let of_batch = load.current.as_mut().map(|current| &mut current.oldest);
+            for oldest in load.oldest.iter_mut().chain(of_batch) {
+                oldest.ms = oldest.ms.saturating_sub(back_ms);
+            }
         }
     }
 
@@ -76,7 +91,7 @@ impl Loads {
     pub fn merge(&mut self, saved: &Self) {
         let mut earlier = Vec::new();
         for saved in &saved.all {
-            let expired = Load { complete_run: None, oldest: None, ..*saved };
+            let expired = Load { current: None, oldest: None, ..*saved };
             match self.all.iter_mut().find(|own| own.id == saved.id) {
                 Some(own) => *own = Load { entries: own.entries.max(saved.entries), ..expired },
                 None => earlier.push(expired),

@@ -64,6 +64,18 @@ fn a_run_goes_on_beyond_the_duration_once_it_has_sent_all_entries_of_the_load() 
 }
 
 #[test]
+fn a_batch_that_is_sent_again_after_its_ids_have_expired_is_refused() {
+    let mut shards = loaded("ab");
+    shards.wait(DURATION_MS);
+    assert_eq!(send(&mut shards, 1, 2, "c"), "");
+    shards.wait(DURATION_MS - 1);
+    assert_eq!(send(&mut shards, 1, 0, "ab") + &send(&mut shards, 1, 2, "cd"), "ab");
+    shards.wait(1);
+    assert_eq!(send(&mut shards, 1, 2, "cd"), "c");
+    assert_eq!(shards.integer("XLEN j"), 4);
+}
+
+#[test]
 fn a_load_expires_with_its_ids_however_the_stream_loses_them() {
     let mut shards = loaded("a");
     shards.ok("XCFGSET j IDMP-DURATION 1000");
