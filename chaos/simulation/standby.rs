@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use rivermark_backup::InMemoryBackup;
-use rivermark_cluster::{Command, GoalChange};
+use rivermark_cluster::{Command, GoalChange, Topology};
 use rivermark_commands::point::{PointError, Selection};
 use rivermark_raft::AdminClient;
 use rivermark_standby::{
@@ -176,9 +176,8 @@ impl Operator<'_> {
         let _active = Active::new(Feature::Standby);
         let began = Instant::now();
         let mut is_verified = false;
-        let mut epoch_before_last_point = None;
         loop {
-            let epoch = self.agreed_epoch();
+            let seen = self.source_topology_at(session.topology_epoch());
             let follows_recovery = self.run.requests.has_recovered_slots.get();
             let must_stop = self.run.requests.has_recovered_slots.get()
                 && self.has_copy.get()
@@ -203,8 +202,7 @@ impl Operator<'_> {
             // Resharding can remove the shards whose losses show the recovery.
             self.sites.knows_recovery.set(follows_recovery && !self.run.plan.spec.has(Feature::Reshard));
             self.check_copy(&copied).await?;
-            self.check_restores(epoch_before_last_point).await?;
-            epoch_before_last_point = epoch;
+            self.check_restores(seen, session.topology_epoch()).await?;
             is_verified |= copied.is_verified;
             if is_last
                 && is_verified
@@ -249,29 +247,29 @@ impl Operator<'_> {
         }
     }
 
-    /// Returns the epoch of the source's topology, if all its nodes have the same one.
-    fn agreed_epoch(&self) -> Option<u64> {
-        let epoch = latest_topology(self.run.source).epoch();
-        self.run.source.iter().all(|machine| machine.topology().epoch() == epoch).then_some(epoch)
+    fn source_topology_at(&self, epoch: u64) -> Option<Arc<Topology>> {
+        self.run.source.iter().map(|machine| machine.topology()).find(|topology| topology.epoch() == epoch)
     }
 
-    /// If the source's topology has stayed at `epoch` for two points, the standby must know whether it has an unfinished restore.
-    async fn check_restores(&self, epoch: Option<u64>) -> Result<()> {
+    /// Checks what the standby knows of restores into its source. `before` is the source's topology as the follower saw it before the point.
+    async fn check_restores(&self, before: Option<Arc<Topology>>, epoch_after: u64) -> Result<()> {
         let plan = &self.run.plan;
-        if !plan.spec.has(Feature::Restores) || plan.may_lose_writes() || epoch.is_none() {
-            return Ok(());
-        }
-        let Ok(Ok(info)) = timeout(CHECK_TIMEOUT, RoleInfo::read(&self.sites, Site::Standby)).await else {
+        // After a loss, two topologies can have the same epoch.
+        let Some(before) = before.filter(|_| plan.spec.has(Feature::Restores) && !plan.may_lose_writes())
+        else {
             return Ok(());
         };
-        let source = latest_topology(self.run.source);
-        // The nodes of the previous release are today's code, and report their restores too.
-        let expected = source.has_unfinished_restore();
-        ensure!(
-            Some(source.epoch()) != epoch || info.has_unfinished_restore == Some(expected),
-            "whether the source has an unfinished restore is {expected}, but the standby has recorded {:?}",
-            info.has_unfinished_restore
-        );
+        let expected = !before.unfinished_restores().is_empty();
+        let may_have_begun = !expected && epoch_after != before.epoch();
+        if !may_have_begun
+            && let Ok(Ok(info)) = timeout(CHECK_TIMEOUT, RoleInfo::read(&self.sites, Site::Standby)).await
+        {
+            let recorded = info.has_unfinished_restore;
+            ensure!(
+                recorded == Some(expected),
+                "the source's unfinished restore is {expected}, but {recorded:?} at the standby"
+            );
+        }
         Ok(())
     }
 

@@ -133,7 +133,7 @@ const AUDITS: &[&str] = &[
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
 /// a seed does, so the search goes on with the next seeds.
-const MUTANTS: [(&str, &str, &str); 88] = [
+const MUTANTS: [(&str, &str, &str); 89] = [
     ("skip-fsync", "13", "history-power-cuts+erasure"),
     ("answer-before-commit", "5", "plain"),
     ("forget-vote", "22", "large-move"),
@@ -199,6 +199,7 @@ const MUTANTS: [(&str, &str, &str); 88] = [
     ("take-point-without-pause", "880", "standby"),
     ("promote-without-completion", "881", "standby"),
     ("show-before-commit", "880", "standby"),
+    ("hide-restore-of-source", "2", "standby+restores+backups"),
     ("archive-comparison-as-changes", "890", "archiver"),
     ("restore-without-completion", "890", "archiver"),
     ("ignore-archive-sizes", "907", "archiver"),
