@@ -76,9 +76,12 @@ mod tests {
     use super::Comparison::{Damaged, HasOtherCommits, Later, Missing, NotLater};
     use super::*;
 
+    /// The number of voters, the node and the comparison of each log, and the number of warnings.
+    type Case = (u64, &'static [(u64, Comparison)], usize);
+
     #[test]
     fn only_a_majority_clears_a_log_that_is_later_damaged_or_missing() {
-        let cases: [(u64, &[(u64, Comparison)], usize); _] = [
+        let cases: [Case; _] = [
             (3, &[(1, NotLater)], 0),
             (3, &[(1, Missing)], 1),
             (3, &[(1, NotLater), (2, Missing)], 1),
