@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use crate::backup::consistency::{StopOnDrop, TRANSACTION, restore};
 use crate::backup::faults::{begin_restore, kill, with_large_stream};
-use crate::backup::operator::{Operator, send};
+use crate::backup::operator::{Operator, finding_kinds, send};
 use crate::import::client::Client;
 use crate::import::program::import;
 
@@ -108,12 +108,15 @@ fn half_a_restore_into_the_source_is_a_gap_at_the_standby() -> anyhow::Result<()
     let gap = "a restore into the standby's source was unfinished";
     operator.fails(&standby, "backup --into-directory nightly --keep-days 1", gap);
     assert!(old.exists());
+    let is_reported = |standby: &Cluster| finding_kinds(standby).contains(&"restore-unfinished".to_owned());
+    standby.wait_until("the status reports the restore", is_reported);
     operator.succeeds(&standby, "backup --partial half", gap);
     operator.fails(&standby, "backup --verify half", gap);
 
     operator.succeeds(&source, "restore file", "");
     wait_for_two_points();
     operator.succeeds(&standby, "backup whole", "");
+    standby.wait_until("the finding is gone", |standby| !is_reported(standby));
 
     kill(begin_restore(&operator, &source, "restore file --into copy:", "copy:large"));
     wait_for_two_points();
@@ -121,4 +124,15 @@ fn half_a_restore_into_the_source_is_a_gap_at_the_standby() -> anyhow::Result<()
     operator.succeeds(&standby, "promote --accept incomplete-copy", "");
     operator.succeeds(&standby, "backup promoted", "");
     Ok(())
+}
+
+#[test]
+fn a_promotion_that_cannot_examine_the_copy_is_no_success() {
+    let standby = Cluster::start(1, 1);
+    let operator = Operator::new();
+    send(&standby, "XSTANDBY FOLLOW 7 0 east:6379 id * v1 \n XSTANDBY REPORT 7 1234 0 none");
+    send(&standby, "ACL SETUSER default -xstandby|info");
+    operator.fails(&standby, "promote", "cannot find out whether the copy");
+    send(&standby, "ACL SETUSER default +xstandby|info");
+    operator.succeeds(&standby, "promote", "The cluster is promoted");
 }

@@ -9,7 +9,7 @@ use rivermark_input::ConnectionArguments;
 use rivermark_inspect::{CommandReply, ListRequest, Listing, StreamColumn, StreamRow, Text};
 use rivermark_output::gaps::{Gap, Gaps};
 use rivermark_output::result::{self, json};
-use rivermark_output::{human, say, say_err};
+use rivermark_output::{human, say};
 
 use crate::change::send;
 use crate::client::{Client, Failure, ReadEndpoint};
@@ -53,10 +53,12 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
             );
             match examine_copy(client, &mut gaps).await {
                 Ok(is_copied_by_key) => is_one_instant = !is_copied_by_key,
-                Err(error) => say_err!(
-                    "rivermark: warning: cannot find out whether the copy is one instant of the source. To learn that, run this \
-                     command again as a user who may run XSTANDBY INFO. The node said: {error:#}"
-                ),
+                Err(error) => gaps.add(Gap::IncompleteCopy, || {
+                    format!(
+                        "cannot find out whether the copy is one instant of the source, or has half a restore. To learn that, run this \
+                         command again as a user who may run XSTANDBY INFO. The node said: {error:#}"
+                    )
+                }),
             }
         }
         say!(

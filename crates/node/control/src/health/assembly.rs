@@ -47,7 +47,7 @@ pub(super) fn assemble(
         shards,
         routers: Vec::new(),
         last_backup_ms: topology.last_backup().map(UnixMillis::get),
-        has_unfinished_restore: !topology.unfinished_restores().is_empty(),
+        has_unfinished_restore: topology.has_unfinished_restore(),
         goal: None,
         migrations: topology.migrations().iter().map(Into::into).collect(),
         replication,

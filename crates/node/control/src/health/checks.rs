@@ -32,7 +32,7 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(|node| check_node(status, node)).collect();
     findings.extend(status.nodes.iter().flat_map(|node| pressure_findings(status, node.id)));
     findings.extend(status.routers.iter().flat_map(|router| router.findings.clone()));
-    findings.extend(status.has_unfinished_restore.then(unfinished_restore));
+    findings.extend(status.has_unfinished_restore.then(|| unfinished_restore(status)));
     findings.extend(status.standby.iter().flat_map(super::standby::findings));
     // A site that has become a standby cannot be archived until it is promoted again.
     findings.extend(
@@ -90,8 +90,9 @@ pub(crate) fn unfinished_upgrade(topology: &Topology) -> Option<Finding> {
     topology.cluster_id().map(|_| Finding::new(Kind::UpgradeUnfinished, what, advice))
 }
 
-fn unfinished_restore() -> Finding {
-    let what = "a restore is unfinished, so streams may be missing or incomplete";
+fn unfinished_restore(status: &ClusterStatus) -> Finding {
+    let restore = if status.standby.is_some() { "a restore into the standby's source" } else { "a restore" };
+    let what = format!("{restore} is unfinished, so streams may be missing or incomplete");
     let advice = "if `rivermark restore` is no longer running, run the same command again to resume it, or abandon \
         it with `rivermark restore --abandon`";
     Finding::new(Kind::RestoreUnfinished, what, advice)

@@ -89,7 +89,7 @@ kinds! {
         NotCompared("not-compared", Finding, "Only in `rivermark doctor`: the replicas of a shard could not be compared"),
         NoDigest("no-digest", Finding, "Only in `rivermark doctor`: one replica could not be compared with the others"),
         RestoreUnfinished("restore-unfinished", Finding,
-            "A restore is running, or [was interrupted](../operating/backups.md#an-unfinished-restore)"),
+            "A restore is running, or [was interrupted](../operating/backups.md#an-unfinished-restore). A standby also reports that of its source"),
         DeadLettersWaiting("dead-letters-waiting", Finding,
             "[Dead letters](policies.md#dead-letters-and-redrive) cannot be stored, because a group's `DEADLETTER` key is not a \
              stream"),
