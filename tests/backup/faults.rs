@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use rivermark_tests::{Cluster, Reply};
+use rustix::process::Signal;
 
+use crate::backup::consistency::copy;
 use crate::backup::contents::{EVERYTHING, add_noise};
 use crate::backup::operator::{Operator, assert_equal, send};
 
@@ -197,6 +199,11 @@ fn a_damaged_replica_that_may_have_the_last_writes_is_a_gap() -> anyhow::Result<
     source.kill(behind - 1);
     send(&source, "SAVE \n XADD orders * item second");
     source.kill_all();
+    operator.fails(
+        &source,
+        &format!("backup file --folder data/node-{behind}"),
+        "node 1 has no directory here",
+    );
     let assert_third_directory_is_needed = |warning: &str| {
         let backup = format!("backup --replace file --folder data/node-1 --folder data/node-{behind}");
         operator.fails(&source, &backup, warning);
@@ -222,6 +229,37 @@ fn a_damaged_replica_that_may_have_the_last_writes_is_a_gap() -> anyhow::Result<
 
     fs::remove_dir_all(operator.path("data/node-1/log"))?;
     assert_third_directory_is_needed("shard 1: the log in data/node-1 is missing");
+    Ok(())
+}
+
+#[test]
+fn a_log_that_has_lost_its_end_is_a_gap() -> anyhow::Result<()> {
+    let mut source = Cluster::start(1, 1);
+    let operator = Operator::new();
+    std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
+    let log = operator.path("data/node-1/log");
+    source.signal(0, Signal::STOP);
+    copy(&log, &operator.path("earlier"));
+    source.signal(0, Signal::CONT);
+    // The first save of the watermarks may have begun before the first write.
+    let watermarks = || fs::read(operator.path("data/node-1/acknowledged")).ok();
+    for _ in 0..2 {
+        send(&source, "XADD orders * item one");
+        let before = watermarks();
+        source.wait_until("the node saves what it has acknowledged", |source| {
+            send(source, "XADD orders * item more");
+            watermarks() != before
+        });
+    }
+    source.kill_all();
+    operator.succeeds(&source, "backup --folder data/node-1 whole", "");
+    fs::remove_dir_all(&log)?;
+    fs::rename(operator.path("earlier"), &log)?;
+    operator.fails(
+        &source,
+        "backup --folder data/node-1 file",
+        "lacks entries that its node has acknowledged",
+    );
     Ok(())
 }
 

@@ -233,7 +233,7 @@ def test_no_second_pod_is_stopped_while_one_is_down(release: Release, load: Load
     finally:
         run("kubectl", "uncordon", "machine")
     run("kubectl", "rollout", "status", "deployment/rivermark-volume", "--timeout=120s")
-    rescue = ["/rivermark", "backup", "--folder", "/data/node", "/tmp/rescued.backup"]
+    rescue = ["/rivermark", "backup", "--folder", "/data/node", "--partial", "/tmp/rescued.backup"]
     assert "streams" in run("kubectl", "exec", "deployment/rivermark-volume", "--", *rescue)
     assert 1 not in release.endpoints()
 

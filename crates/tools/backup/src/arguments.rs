@@ -20,7 +20,7 @@ Examples:
   rivermark backup --verify sunday.backup monday.backup
   rivermark backup --follow s3://backups/prod --every 10s --keep-days 14
   rivermark backup --list s3://backups/prod
-  rivermark backup --folder /var/lib/rivermark rescued.backup";
+  rivermark backup --folder node-1 --folder node-2 rescued.backup";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
@@ -82,7 +82,7 @@ pub struct BackupArguments {
     #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
     pub(crate) directories: Vec<PathBuf>,
     /// Accept a backup that lacks something: shards that are down, what an unfinished restore has yet to restore or, with --folder,
-    /// whatever is missing or damaged in all directories. It does not count as the cluster's last one, and deletes no earlier ones
+    /// whatever is damaged in all directories, or a minority of nodes may lack. It does not count as the cluster's last one, and deletes no earlier ones
     #[arg(long)]
     pub(crate) partial: bool,
     /// Check a backup, a chain of them or an archive without a cluster, and list its streams

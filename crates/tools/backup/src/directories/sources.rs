@@ -155,11 +155,11 @@ impl Sources {
         self.shards.insert(shard, Source { directory, has_gaps: !gaps.is_empty(), slot_epoch, slots });
     }
 
-    /// Records a gap if another directory may have acknowledged writes that the chosen replica lacks.
+    /// Records a gap unless the directories prove that the chosen replica has all acknowledged writes.
     fn check_end(&mut self, replicas: &Replicas, shard: ShardId, chosen: usize, end: LogEnd) {
         let chosen = &replicas.directories[chosen];
-        let logs =
-            replicas.directories.iter().map(|directory| ComparedLog::new(directory, shard, chosen, end));
+        let all = &replicas.directories;
+        let logs = all.iter().map(|directory| ComparedLog::new(directory, shard, all, chosen, end));
         for warning in later_writes(&Vec::from_iter(logs), self.topology.replicas(shard), &chosen.name) {
             say_err!("warning: shard {shard}: {warning}");
             self.incomplete_shards.insert(shard);

@@ -10,7 +10,7 @@ use rivermark_commands::{ApplyError, BlobResult, Blobs, MachineKind, MissingBlob
 use rivermark_fs::SharedFileSystem;
 use rivermark_history::HistoryStore;
 use rivermark_raft_log::{EntryCodec, Options, RaftLog, SegmentPreparation, WriterMode};
-use rivermark_store::{NodeIdentity, SnapshotStore};
+use rivermark_store::{NodeIdentity, SnapshotStore, load_ack_watermarks};
 use rivermark_tiering::HistoryOptions;
 use rivermark_types::limits::BATCH_BYTES_MAX;
 use rivermark_types::{BlobRef, LogIndex, NodeId, ShardId};
@@ -22,6 +22,7 @@ use crate::node::options::history_files;
 use crate::replica::convert::log_id_from_log;
 use crate::replica::data::check_history;
 use crate::replica::legacy_promise;
+use crate::replica::watermarks::AckWatermarks;
 use crate::type_config::LogId;
 
 /// Applies the payload of a log entry to a machine, or ends the replay.
@@ -34,6 +35,7 @@ pub struct OfflineReader {
     log: RaftLog,
     snapshots: SnapshotStore,
     history: HistoryStore,
+    watermarks: AckWatermarks,
 }
 
 /// Entries are read in order, so the cache needs little more than the frames and sections in use.
@@ -88,8 +90,10 @@ impl OfflineReader {
         let history =
             HistoryStore::open(Arc::clone(&fs), path, history_files(HistoryOptions::default()), CACHE_BYTES);
         let history = history.map_err(io::Error::other)?;
+        // A node starts without damaged watermarks too.
+        let watermarks = AckWatermarks::decode(load_ack_watermarks(&*fs, path).unwrap_or_default());
         let snapshots = SnapshotStore::open(fs, path).map_err(io::Error::other)?;
-        Ok(Self { cluster, node: identity.node, log, snapshots, history })
+        Ok(Self { cluster, node: identity.node, log, snapshots, history, watermarks })
     }
 
     /// The blobs in the directory's history files.
@@ -140,6 +144,16 @@ impl OfflineReader {
     /// Whether the log has neither a vote nor an entry of the shard. A snapshot may remain.
     pub fn lacks_log(&self, shard: ShardId) -> bool {
         matches!((self.log.shard(shard).vote(), self.last_logged(shard)), (Ok(None), Ok(None)))
+    }
+
+    /// Whether the replica lacks entries that, by the watermarks in `witness`, its node has acknowledged.
+    pub fn is_rolled_back(&self, witness: &Self, shard: ShardId) -> bool {
+        let (Ok(vote), Ok(end)) = (self.log.shard(shard).vote(), self.log_end(shard)) else { return false };
+        let last = end.map(|end| LogIndex::new(end.index()));
+        let members = witness.watermarks.indexes(shard).into_iter().map(|(replica, _)| replica);
+        let own = members.filter(|replica| replica.node() == self.node);
+        own.filter_map(|replica| witness.watermarks.of(shard, replica))
+            .any(|it| it.is_rolled_back(vote, last))
     }
 
     /// Whether this directory's log lacks an entry that `other` has recorded as committed. A node records a commit only after
