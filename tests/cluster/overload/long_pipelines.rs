@@ -130,6 +130,10 @@ fn a_crash_leaves_no_spool_behind() {
         let names = names.filter(|name| !name.as_encoded_bytes().starts_with(b"acknowledged"));
         names.collect::<std::collections::BTreeSet<_>>()
     };
+    // The node writes this file in the background too.
+    cluster.wait_until("the node has saved the history of its logs", |it| {
+        it.data().join("node-1/history").exists()
+    });
     let before = names();
     let mut client = connect(&cluster);
     assert_eq!(send_echoes(&mut client, 40), 40);
