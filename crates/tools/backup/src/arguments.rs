@@ -82,7 +82,8 @@ pub struct BackupArguments {
     #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
     pub(crate) directories: Vec<PathBuf>,
     /// Accept a backup that lacks something: shards that are down, what an unfinished restore has yet to restore or, with --folder,
-    /// whatever is damaged in all directories, or a minority of nodes may lack. It does not count as the cluster's last one, and deletes no earlier ones
+    /// damaged data and the writes that the directories may lack. It does not count as the cluster's last one, and deletes no
+    /// earlier ones
     #[arg(long)]
     pub(crate) partial: bool,
     /// Check a backup, a chain of them or an archive without a cluster, and list its streams

@@ -91,10 +91,15 @@ pub(crate) fn unfinished_upgrade(topology: &Topology) -> Option<Finding> {
 }
 
 fn unfinished_restore(status: &ClusterStatus) -> Finding {
-    let restore = if status.standby.is_some() { "a restore into the standby's source" } else { "a restore" };
+    let (restore, place) = match status.standby {
+        Some(_) => ("a restore into the standby's source", " at the source"),
+        None => ("a restore", ""),
+    };
     let what = format!("{restore} is unfinished, so streams may be missing or incomplete");
-    let advice = "if `rivermark restore` is no longer running, run the same command again to resume it, or abandon \
-        it with `rivermark restore --abandon`";
+    let advice = format!(
+        "if `rivermark restore` is no longer running, run the same command again to resume it, or abandon it{place} with \
+         `rivermark restore --abandon`"
+    );
     Finding::new(Kind::RestoreUnfinished, what, advice)
 }
 

@@ -90,7 +90,7 @@ impl OfflineReader {
         let history =
             HistoryStore::open(Arc::clone(&fs), path, history_files(HistoryOptions::default()), CACHE_BYTES);
         let history = history.map_err(io::Error::other)?;
-        // A node starts without damaged watermarks too.
+        // Damaged watermarks are ignored, as they are when a node starts.
         let watermarks = AckWatermarks::decode(load_ack_watermarks(&*fs, path).unwrap_or_default());
         let snapshots = SnapshotStore::open(fs, path).map_err(io::Error::other)?;
         Ok(Self { cluster, node: identity.node, log, snapshots, history, watermarks })
